@@ -1,6 +1,6 @@
 //! The process' limit of open files: a socket a client and a file a written partition.
 
-use rustix::process::{Resource, getrlimit, setrlimit};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// Share of the descriptors that open segment files may take; the others are for sockets.
 const FILES_SHARE: u64 = 2;
@@ -10,6 +10,17 @@ const FILES_MAX: u64 = 4096;
 const CONNECTIONS_USUAL: u64 = 2048;
 /// Fewest, however low the limit is.
 const FILES_MIN: u64 = 16;
+
+/// Has the kernel make room for a broker's descriptors at once, for 64 KiB. To be called before a second thread is started:
+/// from then on each doubling of that table stops whoever opens a file or accepts a client for a grace period of RCU, some
+/// 20 ms. Where it fails the table grows as usual.
+pub fn reserve_descriptors() {
+    let limit = getrlimit(Resource::Nofile);
+    let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
+    let last = limit.maximum.unwrap_or(u64::MAX).min(FILES_MAX * FILES_SHARE).saturating_sub(1);
+    drop(rustix::io::fcntl_dupfd_cloexec(std::io::stderr(), last as i32));
+    let _ = setrlimit(Resource::Nofile, limit);
+}
 
 /// Raises the soft limit to the hard one, and says so when that fails or does not suffice; answers how many segment files to keep open.
 pub(crate) fn raise_limit() -> usize {

@@ -41,6 +41,7 @@ mod transactions;
 pub use catalogue::CatalogueError;
 pub use config::{BrokerConfig, BrokerSpanMode, ConfigError, Durability, ListenerConfig, SettingDescription};
 pub use data_directory::DataDirectoryError;
+pub use descriptors::reserve_descriptors;
 pub use disk::{Disk, DiskFile, Entry, HeldSyncs, MappedFile, RealDisk, SimulatedDisk, Space};
 pub use kafka_directory::{AdoptionError, MetadataRecordError};
 pub use leftovers::LeftoversError;

@@ -164,7 +164,12 @@ impl DiskFile for RealFile {
     }
 
     fn grow(&self, length: u64) -> io::Result<()> {
-        match rustix::fs::fallocate(&self.0, FallocateFlags::empty(), 0, length) {
+        // Only what is new: the kernel walks every extent of the range.
+        let from = self.length()?;
+        if length <= from {
+            return Ok(());
+        }
+        match rustix::fs::fallocate(&self.0, FallocateFlags::empty(), from, length - from) {
             // File systems without it grow by writing, which is only slower.
             Err(Errno::OPNOTSUPP) => Ok(()),
             other => Ok(other?),

@@ -67,6 +67,8 @@ pub(crate) fn blocking(work: impl FnOnce() + Send + 'static) -> Flow {
 
 /// Runs work that may block off the event loop.
 pub(crate) async fn off_the_loop(work: impl FnOnce() + Send + 'static) {
+    // Boxed, or the runtime's task is compiled once for every handler.
+    let work: Box<dyn FnOnce() + Send> = Box::new(work);
     if tokio::task::spawn_blocking(work).await.is_err() {
         tracing::error!("a request's work panicked; its connection is closed");
     }

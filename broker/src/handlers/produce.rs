@@ -298,7 +298,7 @@ fn answer_when_durable(
     let pending = Arc::new(Mutex::new(Pending { responder: Some(responder), response, waiting }));
     for (topic, place, partition, next_offset) in appended {
         let pending = Arc::clone(&pending);
-        partition.when_durable(next_offset, Box::new(move |result| settle(&pending, topic, place, result)));
+        partition.answer_when_durable(next_offset, Box::new(move |result| settle(&pending, topic, place, result)));
     }
 }
 

@@ -79,6 +79,7 @@ impl Log {
             end: durable_end.unwrap_or(i64::MAX),
             may_miss_below: if everything { i64::MAX } else { compacted_below },
             is_gapless: opening.is_known && opening.cleaned_to.is_none() && !log.config.compact,
+            has_aborted: found.has_aborted,
             quarantined: found.quarantined.clone(),
         };
         log.load_segments(&found.bases, &trust, opening.now_ms).map_err(failed)?;

@@ -108,11 +108,14 @@ impl Partition {
         let schedule = wants_sync && !state.sync_queued;
         state.sync_queued |= wants_sync;
         self.defer_sync(&mut state);
+        let is_listed = state.sync_deferred;
         drop(state);
         if schedule {
             self.shared.scheduler.schedule(Arc::clone(self) as Arc<dyn crate::sync::SyncJob>);
         }
         ready.run();
-        self.shared.bound_deferred_syncs();
+        if is_listed || self.shared.dirty.is_near_limit() {
+            self.shared.bound_deferred_syncs();
+        }
     }
 }

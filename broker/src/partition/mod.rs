@@ -43,7 +43,7 @@ use crate::log::{Log, LogPosition};
 use crate::maintenance::Signal;
 use crate::metrics::Metrics;
 use crate::sync::{DirtyBytes, SyncScheduler};
-use waiters::{Ready, Waiters};
+use waiters::{Ready, Turn, Waiters};
 
 /// A write slower than this moves the partition's writes to a blocking thread for [`SLOW_FOR`].
 const SLOW_WRITE: Duration = Duration::from_millis(5);
@@ -175,6 +175,15 @@ impl Partition {
     /// Calls `completion` once everything below `offset` is below the high watermark, or cannot be any more. It may
     /// be called before this returns, else on a sync thread.
     pub(crate) fn when_durable(&self, offset: i64, completion: Completion) {
+        self.await_offset(offset, Turn::InOrder, completion);
+    }
+
+    /// As [`Partition::when_durable`], for an answer to a client: its connection keeps the order, these calls do not.
+    pub(crate) fn answer_when_durable(&self, offset: i64, completion: Completion) {
+        self.await_offset(offset, Turn::Backwards, completion);
+    }
+
+    fn await_offset(&self, offset: i64, turn: Turn, completion: Completion) {
         let mut state = self.state.lock();
         if state.high_watermark.offset >= offset {
             drop(state);
@@ -183,7 +192,7 @@ impl Partition {
             drop(state);
             completion(Err(reason));
         } else {
-            state.waiters.await_offset(offset, completion);
+            state.waiters.await_offset(offset, turn, completion);
         }
     }
 

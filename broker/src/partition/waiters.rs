@@ -8,6 +8,16 @@ use super::AppendError;
 /// Called once with the fate of an append.
 pub(crate) type Completion = Box<dyn FnOnce(Result<(), AppendError>) + Send>;
 
+/// Where a completion stands among those that one sync serves.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Turn {
+    /// In the order of offsets.
+    InOrder,
+    /// Before those, from the last to the first. A connection sends nothing while its first answer is missing, so all of
+    /// its answers leave by one system call.
+    Backwards,
+}
+
 /// Someone to tell of each move of a high watermark.
 pub(crate) trait HighWatermarkWatcher: Send + Sync {
     /// Whether it needs no more telling.
@@ -21,14 +31,14 @@ pub(crate) trait HighWatermarkWatcher: Send + Sync {
 #[derive(Default)]
 pub(super) struct Waiters {
     /// In order of their offsets, as far as appends are; a duplicate's may be lower.
-    completions: VecDeque<(i64, Completion)>,
+    completions: VecDeque<(i64, (Turn, Completion))>,
     watchers: Vec<Arc<dyn HighWatermarkWatcher>>,
 }
 
 impl Waiters {
-    pub(super) fn await_offset(&mut self, offset: i64, completion: Completion) {
+    pub(super) fn await_offset(&mut self, offset: i64, turn: Turn, completion: Completion) {
         let behind = self.completions.partition_point(|(waiting, _)| *waiting <= offset);
-        self.completions.insert(behind, (offset, completion));
+        self.completions.insert(behind, (offset, (turn, completion)));
     }
 
     pub(super) fn watch(&mut self, watcher: Arc<dyn HighWatermarkWatcher>) {
@@ -55,14 +65,15 @@ impl Waiters {
 #[derive(Default)]
 #[must_use]
 pub(super) struct Ready {
-    completions: Vec<Completion>,
+    completions: Vec<(Turn, Completion)>,
     watchers: Vec<Arc<dyn HighWatermarkWatcher>>,
     failed: Option<AppendError>,
 }
 
 impl Ready {
-    pub(super) fn run(self) {
-        for completion in self.completions {
+    pub(super) fn run(mut self) {
+        let in_order: Vec<_> = self.completions.extract_if(.., |(turn, _)| *turn == Turn::InOrder).collect();
+        for (_, completion) in self.completions.into_iter().rev().chain(in_order) {
             completion(self.failed.clone().map_or(Ok(()), Err));
         }
         for watcher in self.watchers {

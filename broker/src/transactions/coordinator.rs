@@ -2,6 +2,7 @@
 //!
 //! It leads all of them. How a shard is hosted is in `hosting`; `markers` writes what ends transactions.
 
+mod hanging;
 mod hosting;
 mod markers;
 #[cfg(test)]
@@ -31,7 +32,9 @@ pub(crate) const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 pub(crate) type HostedShard = Hosted<TransactionShard>;
 
 /// Coordinates every transaction of the cluster, which is this node's.
+#[derive(Clone)]
 pub(crate) struct TransactionCoordinator {
+    writer: Arc<MarkerWriter>,
     shards: Arc<Shards<TransactionShard>>,
 }
 
@@ -45,15 +48,17 @@ impl TransactionCoordinator {
         coordinator_epoch: i32,
     ) -> Self {
         let writer = Arc::new(MarkerWriter::new(topics, groups, coordinator_epoch));
+        let writing = Arc::clone(&writer);
         let outside = move |shard: &Arc<HostedShard>, incarnation, effect: Effect| match effect {
-            Effect::WriteMarkers(markers) => writer.write(shard, incarnation, markers),
+            Effect::WriteMarkers(markers) => writing.write(shard, incarnation, markers),
         };
-        Self { shards: Arc::new(Shards::new(limits, Arc::new(outside))) }
+        Self { writer, shards: Arc::new(Shards::new(limits, Arc::new(outside))) }
     }
 
-    /// As [`Shards::lead`].
+    /// As [`Shards::lead`]; then transactions that no shard knows are aborted.
     pub(crate) fn lead(&self, partitions: &[Arc<Partition>]) {
         self.shards.lead(partitions);
+        self.abort_hanging();
     }
 
     /// Whether the topic has been taken over.
@@ -100,7 +105,11 @@ impl TransactionCoordinator {
 
     /// As [`Shards::start`].
     pub(crate) fn start(&self, topic: Option<Arc<Topic>>, tasks: &TaskTracker, stop: CancellationToken) {
-        self.shards.start(topic, tasks, stop);
+        self.shards.start(None, tasks, stop);
+        if let Some(topic) = topic {
+            let coordinator = self.clone();
+            tasks.spawn_blocking(move || coordinator.lead(&topic.partitions));
+        }
     }
 
     /// As [`Shards::stop`].

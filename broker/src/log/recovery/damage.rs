@@ -71,10 +71,11 @@ pub(super) fn missing(base: i64, end: i64, next: i64) -> io::Error {
 
 /// Whether there are only zeroes from `from` to `to`.
 pub(super) fn is_zero(file: &Arc<dyn DiskFile>, from: u64, to: u64) -> io::Result<bool> {
-    let mut bytes = [0; 4096];
+    const ZEROES: [u8; 16 * 1024] = [0; _];
+    let mut bytes = ZEROES;
     for position in (from..to).step_by(bytes.len()) {
         let read = file.read_at(position, &mut bytes)?;
-        if bytes[..read].iter().any(|byte| *byte != 0) {
+        if bytes[..read] != ZEROES[..read] {
             return Ok(false);
         }
     }

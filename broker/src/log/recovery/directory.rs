@@ -31,6 +31,8 @@ pub(super) struct Found {
     pub(super) snapshots: Vec<i64>,
     /// Whether there is a checkpoint of leader epochs.
     pub(super) has_epochs: bool,
+    /// Whether any segment may have a transaction index; most logs have none.
+    pub(super) has_aborted: bool,
     /// Whether a sync failed.
     pub(super) sync_failed: bool,
     /// Base offsets of segments that earlier starts put aside, ascending.
@@ -80,6 +82,7 @@ impl Found {
                 continue;
             }
             let Some(file) = names::parse(&entry.name) else { continue };
+            found.has_aborted |= file.kind == Kind::TransactionIndex;
             match (file.suffix, file.kind) {
                 (Suffix::None, Kind::Log) => found.bases.push(file.base_offset),
                 (Suffix::None, Kind::Snapshot) => found.snapshots.push(file.base_offset),

@@ -25,6 +25,8 @@ pub(super) struct Trust {
     pub(super) may_miss_below: i64,
     /// Nothing was ever left out, as far as is known: a closed segment reaches to the next one.
     pub(super) is_gapless: bool,
+    /// Transaction indexes are worth looking for.
+    pub(super) has_aborted: bool,
     /// Base offsets of what earlier starts put aside, ascending.
     pub(super) quarantined: Vec<i64>,
 }
@@ -111,7 +113,7 @@ impl Log {
                     segment.trim(&self.files)?;
                 }
                 (segment.offsets, segment.times) = (offsets, times);
-                segment.aborted = self.aborted_entries(base)?;
+                segment.aborted = self.aborted_entries(base, trust)?;
                 segment.mark_sealed();
                 self.segments.push(segment);
             }
@@ -130,6 +132,7 @@ impl Log {
             end: i64::MAX,
             may_miss_below: i64::MAX,
             is_gapless: false,
+            has_aborted: trust.has_aborted,
             quarantined: Vec::new(),
         };
         self.next_offset = base;
@@ -158,7 +161,7 @@ impl Log {
     /// not to be used.
     fn resume(&mut self, base: i64, below: i64, now_ms: i64) -> io::Result<Option<(Segment, u64)>> {
         let files = &self.files;
-        let length = files.length(base, FileKind::Log)?.unwrap_or(0);
+        let length = files.open_existing(base, FileKind::Log)?.length()?;
         let (Some(mut offsets), Some(mut times)) =
             (IndexFile::<OffsetIndexEntry>::load_begun(files, base)?, IndexFile::load_begun(files, base)?)
         else {
@@ -174,8 +177,11 @@ impl Log {
         })?;
         offsets.truncate(files, base, kept)?;
         let Some(last) = offsets.last() else {
-            // A small segment, as a clean stop left it: ten thousand of them are not written to at every start.
-            let is_complete = below == i64::MAX && u64::from(times.len()) <= length.min(1);
+            // A small segment, as a clean stop left it, also where a crash came later: ten thousand of them are not
+            // written to and synced at every start. Zeroes are what a crash leaves of an entry.
+            let is_durable = |entry: TimeIndexEntry| entry.timestamp > 0 && i64::from(entry.relative_offset) < relative;
+            let is_believed = below == i64::MAX || times.last().is_some_and(is_durable);
+            let is_complete = is_believed && u64::from(times.len()) <= length.min(1);
             let mut segment = Segment::empty(base, now_ms);
             segment.resume(offsets, times, 0, -1);
             return Ok(is_complete.then_some((segment, 0)));
@@ -267,15 +273,26 @@ impl Log {
             }
         }
         if start == 0 && base < trust.below {
-            segment.times.flush_durably(&self.files, base)?;
-            segment.offsets.flush_durably(&self.files, base)?;
+            self.save_indexes(&mut segment)?;
         }
         if !trust.everything {
             self.bytes_unchecked += segment.size - start;
         }
-        segment.aborted = self.aborted_entries(base)?;
+        segment.aborted = self.aborted_entries(base, trust)?;
         self.segments.push(segment);
         Ok(cut == 0)
+    }
+
+    /// Makes indexes durable that were made again, the time index first.
+    fn save_indexes(&self, segment: &mut Segment) -> io::Result<()> {
+        let base = segment.base_offset;
+        segment.times.flush_durably(&self.files, base)?;
+        if segment.offsets.last().is_some() && segment.times.last().is_some() {
+            // Also what was written before, or found in the page cache.
+            self.files.open_existing(base, FileKind::TimeIndex)?.sync()?;
+            self.files.disk().sync_directory(self.files.directory())?;
+        }
+        segment.offsets.flush_durably(&self.files, base)
     }
 
     /// Whether a batch at `offset` continues a log that ends at `end`.
@@ -296,7 +313,10 @@ impl Log {
     }
 
     /// Whole entries in a segment's transaction index.
-    fn aborted_entries(&self, base: i64) -> io::Result<u32> {
+    fn aborted_entries(&self, base: i64, trust: &Trust) -> io::Result<u32> {
+        if !trust.has_aborted {
+            return Ok(0);
+        }
         let length = self.files.length(base, FileKind::TransactionIndex)?.unwrap_or(0);
         Ok(u32::try_from(length / transaction_index::ENTRY_BYTES as u64).unwrap_or(u32::MAX))
     }

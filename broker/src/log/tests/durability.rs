@@ -207,3 +207,13 @@ fn a_topic_id_that_a_crash_made_zeroes_of_is_written_again() {
         assert_eq!(disk.read_small(&path, 100).expect("reads"), Some(whole.clone()));
     }
 }
+
+#[test]
+fn a_small_log_that_was_not_written_to_since_a_clean_stop_costs_no_write_after_a_crash() {
+    let disk = SimulatedDisk::new();
+    let mut log = open(&disk, false);
+    let end = append(&mut log, 1_000, 2).next_offset;
+    log.close().expect("closes");
+    disk.fail_writes(true);
+    assert_eq!(open_with(&disk, false, end, config()).next_offset(), end);
+}

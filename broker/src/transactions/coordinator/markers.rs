@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use pillion_wire::records::EndTransactionMarker;
 
 use super::super::action::Markers;
-use super::super::event::{MarkersWritten, TopicPartition};
+use super::super::event::{MarkersWritten, ProducerIdentity, TopicPartition};
 use super::HostedShard;
 use crate::catalogue::Topics;
 use crate::groups::coordinator::{GroupCoordinator, OFFSETS_TOPIC};
@@ -20,7 +20,7 @@ use crate::partition::{AppendError, Partition};
 
 /// Writes markers.
 pub(super) struct MarkerWriter {
-    topics: Arc<Topics>,
+    pub(super) topics: Arc<Topics>,
     groups: Arc<GroupCoordinator>,
     coordinator_epoch: i32,
 }
@@ -31,7 +31,6 @@ struct Writing {
     incarnation: Incarnation,
     transactional_id: Arc<str>,
     attempt: u64,
-    producer_id: i64,
     progress: Mutex<Progress>,
 }
 
@@ -57,8 +56,8 @@ impl MarkerWriter {
             .filter(|partition| !partition.is_deleted())
             .collect();
         let progress = Mutex::new(Progress { open: partitions.len(), missing: Vec::new() });
-        let (shard, producer_id) = (Arc::clone(shard), producer.id);
-        let writing = Arc::new(Writing { shard, incarnation, transactional_id, attempt, producer_id, progress });
+        let shard = Arc::clone(shard);
+        let writing = Arc::new(Writing { shard, incarnation, transactional_id, attempt, progress });
         if partitions.is_empty() {
             return writing.tell(Vec::new());
         }
@@ -72,27 +71,48 @@ impl MarkerWriter {
                 Err(AppendError::Marker(MarkerError::CoordinatorFenced { current, .. })) => end(&partition, current),
                 written => written,
             };
+            let (writing, of) = (Arc::clone(&writing), Arc::clone(&partition));
+            let done = move |result| writing.one_done(&of, result);
             match written {
-                Ok(next_offset) => self.settle_when_durable(&writing, &partition, next_offset, commit),
+                Ok(next_offset) => self.when_durable(&partition, next_offset, (producer.id, commit), done),
                 // It is there already, or one of a later epoch is, which ended the transaction too.
                 Err(AppendError::Marker(_)) => {
                     let log_end_offset = partition.offsets().log_end_offset;
-                    self.settle_when_durable(&writing, &partition, log_end_offset, commit);
+                    self.when_durable(&partition, log_end_offset, (producer.id, commit), done);
                 }
-                Err(error) => writing.one_done(&partition, Err(error)),
+                Err(error) => done(Err(error)),
             }
         }
     }
 
-    fn settle_when_durable(&self, writing: &Arc<Writing>, partition: &Arc<Partition>, next_offset: i64, commit: bool) {
-        let (writing, of) = (Arc::clone(writing), Arc::clone(partition));
+    /// Aborts a transaction that no shard knows. The marker has the next epoch: its producer must not go on in it.
+    pub(super) fn abort_unknown(
+        &self,
+        partition: &Arc<Partition>,
+        producer: ProducerIdentity,
+    ) -> Result<(), AppendError> {
+        let marker = EndTransactionMarker { commit: false, coordinator_epoch: self.coordinator_epoch };
+        let next_offset = partition.end_transaction(producer.id, producer.epoch.saturating_add(1), marker, true)?;
+        self.when_durable(partition, next_offset, (producer.id, false), drop);
+        Ok(())
+    }
+
+    /// Once a marker is durable, or cannot be: tells the groups where it concerns them, then `done`.
+    fn when_durable(
+        &self,
+        partition: &Partition,
+        next_offset: i64,
+        (producer_id, commit): (i64, bool),
+        done: impl FnOnce(Result<(), AppendError>) + Send + 'static,
+    ) {
+        let index = partition.index();
         let groups = (&**partition.topic() == OFFSETS_TOPIC).then(|| Arc::clone(&self.groups));
         let settle = move |result: Result<(), AppendError>| {
             if let (Some(groups), Ok(())) = (groups, &result) {
                 let end = TransactionEnd { marker_offset: next_offset - 1, is_committed: commit };
-                groups.transaction_ended(of.index(), writing.producer_id, end);
+                groups.transaction_ended(index, producer_id, end);
             }
-            writing.one_done(&of, result);
+            done(result);
         };
         partition.when_durable(next_offset, Box::new(settle));
     }

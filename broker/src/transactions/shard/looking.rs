@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::super::action::{Action, Persist, Then};
+use super::super::event::TopicPartition;
 use super::super::record_codec::{TransactionRecord, TransactionValue};
 use super::super::state::TransactionState;
 use super::super::transaction::Transaction;
@@ -40,6 +41,13 @@ impl TransactionShard {
             lasted_ms: transaction.lasted_ms(wall_ms),
         });
         listed.collect()
+    }
+
+    /// Each partition that is to get a marker, with its producer's id.
+    pub(crate) fn awaiting_markers(&self) -> impl Iterator<Item = (i64, TopicPartition)> {
+        self.transactions
+            .values()
+            .flat_map(|one| one.partitions.keys().map(|partition| (one.producer_id, partition.clone())))
     }
 
     /// Whether what is known of an id, or of all, may not be durable yet.

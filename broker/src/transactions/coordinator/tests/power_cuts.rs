@@ -5,9 +5,11 @@
 
 use std::collections::BTreeSet;
 
+use pillion_wire::records::BatchHeader;
+
 use super::super::super::action::Answer;
-use super::super::super::event::Protocol;
-use super::node::{Node, answer};
+use super::super::super::event::{ProducerIdentity, Protocol};
+use super::node::{Node, answer, batch};
 use crate::disk::SimulatedDisk;
 
 const TRANSACTIONS: i64 = 4;
@@ -110,4 +112,25 @@ async fn after_a_power_cut_at_any_moment_readers_see_all_or_nothing_of_each_tran
 #[tokio::test(flavor = "multi_thread")]
 async fn after_any_failed_operation_and_a_restart_readers_see_all_or_nothing_of_each_transaction() {
     at_every_operation(SimulatedDisk::fail_nth_operation).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_aborts_the_open_transactions_that_the_coordinator_does_not_know_and_no_other() {
+    let disk = SimulatedDisk::new();
+    let node = Node::start(&disk, 0).await;
+    let producer = node.init().await;
+    node.add(producer, Protocol::Classic, [0]).await.expect("adds");
+    node.write(producer, 0, 0, 1).await.expect("writes");
+    let forgotten = batch(ProducerIdentity { id: 99, epoch: 3 }, 0, 2);
+    for partition in &node.orders {
+        partition.append(&forgotten, BatchHeader::parse(&forgotten).expect("parses")).expect("appends");
+    }
+    node.end();
+
+    let node = Node::start(&disk, 1).await;
+    let ended = node.end_transaction(producer, Protocol::Classic, true).await;
+    assert_eq!(ended, Ok(Answer::Producer(producer)));
+    node.until_stable("nothing hangs").await;
+    assert_eq!([node.committed(0), node.committed(1)], [vec![1], vec![]]);
+    node.end();
 }
