@@ -59,7 +59,8 @@ impl Program {
         let beside = std::env::current_exe()?.with_file_name("pillion");
         let binary = given.unwrap_or(&beside);
         ensure!(binary.is_file(), "{} is missing: cargo build --release -p pillion", binary.display());
-        Ok(Self::Pillion(binary.to_owned()))
+        // It is started in another directory.
+        Ok(Self::Pillion(std::path::absolute(binary)?))
     }
 
     /// Its name in tables.

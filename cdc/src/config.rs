@@ -106,7 +106,7 @@ pub struct ConnectorConfig {
     /// `max.bytes.in.flight`: records sent and not yet acknowledged, in bytes. Default 8 MiB: a few round trips'
     /// worth at full speed, within a sidecar's memory.
     pub bytes_in_flight_max: usize,
-    /// `max.row.bytes`: largest row taken from Postgres, in bytes. Default 16 MiB; brokers refuse much smaller ones
+    /// `max.row.bytes`: bytes kept of a row; a larger one is poison. Default 16 MiB; brokers refuse much smaller ones
     /// unless told otherwise.
     pub row_bytes_max: usize,
     /// Where the connector shows how it is doing; keep a clone.

@@ -1,5 +1,6 @@
 //! An ordinary connection to the database, for everything but the stream: setting up, checking, asking for positions.
 
+use futures_util::future::BoxFuture;
 use thiserror::Error;
 use tokio::task::JoinHandle;
 use tokio_postgres::error::SqlState;
@@ -79,7 +80,12 @@ impl ControlError {
 }
 
 impl Control {
-    pub(crate) async fn connect(url: &PostgresUrl) -> Result<Control, ControlError> {
+    /// Boxed: an `async fn` is compiled anew in every crate that awaits it, here with all of the driver's handshake.
+    pub(crate) fn connect(url: &PostgresUrl) -> BoxFuture<'_, Result<Control, ControlError>> {
+        Box::pin(Control::connect_and_check(url))
+    }
+
+    async fn connect_and_check(url: &PostgresUrl) -> Result<Control, ControlError> {
         let (client, task) = if url.tls().mode() == TlsMode::Disable || url.is_unix_socket() {
             open(url, NoTls).await?
         } else {

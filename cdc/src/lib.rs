@@ -14,9 +14,6 @@
 //! Delivery is exactly once for readers of committed records: nothing committed is lost or repeated, nothing
 //! uncommitted is published, one key stays in order. On request it is at least once: then the rows that were not
 //! confirmed come again after a crash, recognisable by their header `id`.
-//!
-//! The crate `pgwire-replication` logs each lost connection as an error under its own target; a program that shows
-//! this crate's logs, which say it once, switches that target off (`pgwire_replication=off`).
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -41,6 +38,7 @@ mod status;
 mod stored;
 mod tls;
 mod topic_creation;
+mod walsender;
 
 pub use config::{
     ConfigError, ConnectorConfig, Delivery, OnError, OnPartitionsChanged, SnapshotMode, SourceMode, SourceOptions,

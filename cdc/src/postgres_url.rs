@@ -92,7 +92,7 @@ impl PostgresUrl {
 
     /// Whether the host is the folder of a Unix socket, where nothing is encrypted.
     pub(crate) fn is_unix_socket(&self) -> bool {
-        self.host().starts_with('/')
+        self.address().starts_with('/')
     }
 
     /// What to connect to: the address, where one is given beside the host's name.

@@ -164,6 +164,8 @@ impl Status {
 
     pub(crate) fn committed(&self, reached: &Reached) {
         let shared = &*self.shared;
+        shared.dead_letters.fetch_add(reached.dead_letters, Ordering::Relaxed);
+        shared.rows_skipped.fetch_add(reached.skipped, Ordering::Relaxed);
         shared.commits.fetch_add(1, Ordering::Relaxed);
         shared.rows_published.fetch_add(reached.rows, Ordering::Relaxed);
         shared.transactions.fetch_add(reached.transactions, Ordering::Relaxed);
@@ -172,10 +174,6 @@ impl Status {
             shared.last_commit_time_ms.store(last_commit_time_ms, Ordering::Relaxed);
             shared.last_event_id.lock().clone_from(&reached.progress.last_event_id);
         }
-    }
-
-    pub(crate) fn add_dead_letter(&self) {
-        self.shared.dead_letters.fetch_add(1, Ordering::Relaxed);
     }
 
     pub(crate) fn add_skipped(&self) {

@@ -59,7 +59,9 @@ pub(crate) struct History {
 impl History {
     /// Takes samples until `stop`.
     pub(crate) async fn keep(&self, watched: Watched, stop: CancellationToken) {
-        let mut ticks = tokio::time::interval(EVERY);
+        // At the start there is nothing to wait for yet, and no thread is made for it.
+        self.add(take(&watched));
+        let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + EVERY, EVERY);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {

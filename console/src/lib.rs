@@ -26,5 +26,5 @@ mod server;
 mod watched;
 
 pub use config::{ConsoleConfig, ConsoleConfigError};
-pub use server::{Console, ConsoleError};
+pub use server::{Console, ConsoleError, serve_routes};
 pub use watched::{Cluster, Watched, WatchedConnector};

@@ -88,7 +88,7 @@ impl Console {
         let router = router(&watched, Arc::clone(&history), address, config);
         let (kept, of, until) = (history, watched.clone(), stop.clone());
         tasks.spawn(async move { kept.keep(of, until).await });
-        tasks.spawn(accept(listener, router, tasks.clone(), stop.clone()));
+        tasks.spawn(serve_routes(listener, router, tasks.clone(), stop.clone()));
         tracing::info!("console on http://{address}");
         Ok(Some(Self { address, watched, tasks, stop }))
     }
@@ -132,7 +132,9 @@ fn router(watched: &Watched, history: Arc<History>, address: SocketAddr, config:
         .layer(from_fn_with_state(Guard::new(address.ip().is_loopback(), config.allow_writes), guard))
 }
 
-async fn accept(listener: TcpListener, router: Router, connections: TaskTracker, stop: CancellationToken) {
+/// Serves `router` by HTTP/1.1 until `stop`, with a bound on connections and on how long a silent one is kept. Their tasks
+/// are among `connections`.
+pub async fn serve_routes(listener: TcpListener, router: Router, connections: TaskTracker, stop: CancellationToken) {
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut open: VecDeque<CancellationToken> = VecDeque::new();
     loop {

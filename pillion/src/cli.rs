@@ -31,7 +31,7 @@ mod topic;
 mod version;
 
 use anyhow::Result;
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
 /// Events from your Postgres to any Kafka client: a small Kafka-protocol broker and an outbox connector.
 #[derive(Debug, Parser)]
@@ -61,6 +61,7 @@ pub(crate) struct CommandLine {
 }
 
 #[derive(Debug, Subcommand)]
+#[command(defer = true)]
 enum Command {
     Run(run::Arguments),
     Broker(broker::Arguments),
@@ -84,6 +85,23 @@ enum Command {
 }
 
 impl CommandLine {
+    /// The process's own; a mistake or a wish for help ends it. Only the command that is named is put together: all of them
+    /// would be a good part of a broker's start.
+    pub(crate) fn read() -> Self {
+        let named = std::env::args_os().nth(1).unwrap_or_default();
+        let mut command =
+            Some(Self::command()).filter(|all| all.find_subcommand(named).is_some()).unwrap_or_else(Self::whole);
+        Self::from_arg_matches_mut(&mut command.get_matches_mut())
+            .unwrap_or_else(|error| error.format(&mut command).exit())
+    }
+
+    /// With every command's flags and description.
+    fn whole() -> clap::Command {
+        let mut command = Self::command();
+        command.build();
+        command
+    }
+
     /// Does what the command line asks; returns when it is done.
     pub(crate) fn execute(self) -> Result<()> {
         match self.command {

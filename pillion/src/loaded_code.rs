@@ -31,11 +31,11 @@ struct LoadedCode {
 
 /// Hands code back at the times of [`AFTER_START`].
 pub(crate) async fn release_after_start() {
-    let mut waited = Duration::ZERO;
+    let (mut waited, mut code) = (Duration::ZERO, None);
     for after in AFTER_START {
         tokio::time::sleep(after.saturating_sub(waited)).await;
         waited = after;
-        LoadedCode::find().release();
+        code.get_or_insert_with(LoadedCode::find).release();
     }
 }
 

@@ -22,10 +22,8 @@ mod signals;
 use std::io;
 use std::process::ExitCode;
 
-use clap::Parser;
-
 fn main() -> ExitCode {
-    match cli::CommandLine::parse().execute() {
+    match cli::CommandLine::read().execute() {
         Ok(()) => ExitCode::SUCCESS,
         // `pillion consume … | head`: whoever read us has seen enough.
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,

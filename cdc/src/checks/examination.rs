@@ -10,7 +10,7 @@ use crate::config::{ConnectorConfig, SourceMode};
 use crate::control::{Control, ControlError};
 use crate::outbox::Source;
 use crate::polling::identity;
-use crate::replication::pgwire;
+use crate::replication::postgres;
 
 /// What is looked at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -260,8 +260,8 @@ impl Found {
         if has_failed(Check::Role) || has_failed(Check::Capacity) {
             return self.of(Check::Replication, Verdict::Skipped, "the role may not, or there is no room".to_owned());
         }
-        match pgwire::probe(&config.postgres, &config.source()).await {
-            Ok(server) => {
+        match postgres::connect(&config.postgres, &config.slot).await {
+            Ok((server, _)) => {
                 let message = format!("system {}, timeline {}", server.system_id, server.timeline);
                 self.0.push(Finding::passed(Check::Replication, message));
             }

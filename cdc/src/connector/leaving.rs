@@ -10,7 +10,7 @@ use super::row::RowPosition;
 use super::stream::{Ended, Stream};
 use crate::config::Delivery;
 use crate::publish::{PublishError, Publisher};
-use crate::replication::{ReplicationError, ReplicationSession};
+use crate::replication::ReplicationSession;
 
 /// How long a cancelled connector waits for what is on its way to the broker.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -20,8 +20,8 @@ impl<S: ReplicationSession, P: Publisher> Stream<'_, S, P> {
     /// failed publisher it is found out whether a row is to blame.
     pub(super) async fn leave(&mut self, ended: Ended, cancelled: &CancellationToken) -> Ended {
         match ended {
-            Ended::Cancelled | Ended::Fatal(_) | Ended::Session(ReplicationError::RowTooLarge { .. }) => {
-                let is_row = matches!(ended, Ended::Fatal(ConnectorError::Row { .. }) | Ended::Session(_));
+            Ended::Cancelled | Ended::Fatal(_) => {
+                let is_row = matches!(ended, Ended::Fatal(ConnectorError::Row { .. }));
                 let settling = async {
                     // The rows before the one that cannot be published are good.
                     if is_row { self.settle_partial().await } else { self.settle().await }

@@ -43,7 +43,7 @@ use crate::config::{ConfigError, ConnectorConfig, SnapshotMode, SourceMode};
 use crate::polling::{Options, PollingSource};
 use crate::progress::{Divergence, StartError};
 use crate::publish::{Cluster, KafkaCluster, PublishError};
-use crate::replication::pgwire::PostgresSource;
+use crate::replication::postgres::PostgresSource;
 use crate::router::LayoutError;
 use crate::snapshot::SnapshotSource;
 

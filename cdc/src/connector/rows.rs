@@ -54,12 +54,20 @@ impl<S: ReplicationSession, P: Publisher> Stream<'_, S, P> {
             }
             Message::Insert { relation_id, row } => self.insert(relation_id, &row).await?,
             Message::Emitted { transactional, lsn, prefix, content } if prefix == self.config.message_prefix => {
-                self.emitted(transactional, lsn, &content).await?;
+                self.emitted(transactional, lsn, &content, None).await?;
+            }
+            Message::EmittedTooLarge { transactional, lsn, prefix, bytes, beginning }
+                if prefix == self.config.message_prefix =>
+            {
+                self.emitted(transactional, lsn, &beginning, Some(bytes)).await?;
             }
             Message::Other { operation, relation_ids } => {
                 self.tables.other_operation(operation, &relation_ids).map_err(Ended::Fatal)?;
             }
-            Message::Emitted { .. } | Message::Origin { .. } | Message::Type { .. } => {}
+            Message::Emitted { .. }
+            | Message::EmittedTooLarge { .. }
+            | Message::Origin { .. }
+            | Message::Type { .. } => {}
         }
         Ok(())
     }
@@ -93,9 +101,17 @@ impl<S: ReplicationSession, P: Publisher> Stream<'_, S, P> {
         }
     }
 
-    async fn emitted(&mut self, transactional: bool, lsn: Lsn, content: &Bytes) -> Result<(), Ended> {
+    /// `cut_from` is the size of a message of which `content` is only the beginning.
+    async fn emitted(
+        &mut self,
+        transactional: bool,
+        lsn: Lsn,
+        content: &Bytes,
+        cut_from: Option<usize>,
+    ) -> Result<(), Ended> {
         let table: Arc<str> = "pg_logical_emit_message".into();
-        let poison = PoisonContent::Message(content);
+        let poison =
+            if cut_from.is_some() { PoisonContent::MessageCut(content) } else { PoisonContent::Message(content) };
         if !transactional {
             // It would be published although the transaction around it may never commit.
             // Its position is its record's end, where a commit record may start: it takes the byte before.
@@ -112,6 +128,9 @@ impl<S: ReplicationSession, P: Publisher> Stream<'_, S, P> {
         }
         if let Some(refusal) = self.refusals.of(&position).cloned() {
             return self.poison(position, refusal.reason.into(), poison).await;
+        }
+        if let Some(bytes) = cut_from {
+            return self.poison(position, RouteError::TooLarge { bytes }.into(), poison).await;
         }
         match self.router.route_emitted(content, commit_time_micros.div_euclid(1000)) {
             Ok(event) => self.publish(event, position, commit_time_micros).await,
@@ -181,6 +200,9 @@ impl<S: ReplicationSession, P: Publisher> Stream<'_, S, P> {
                 let row = (position.commit_lsn, position.ordinal);
                 match acknowledgement {
                     Some(acknowledgement) => {
+                        // As a slice the id would keep all that was read with it in memory, uncounted.
+                        let position =
+                            RowPosition { id: position.id.as_deref().map(Bytes::copy_from_slice), ..position };
                         self.unit.add_row(row, position.id.clone(), bytes);
                         self.in_flight.push_row(InFlightRow { acknowledgement, bytes, position, span, sent: counted });
                     }
@@ -242,6 +264,7 @@ impl<S: ReplicationSession, P: Publisher> Stream<'_, S, P> {
         match self.config.on_error {
             OnError::Skip => {
                 self.left_out(&position, &*reason);
+                self.unit.count_skipped();
                 self.unit.add_row((position.commit_lsn, position.ordinal), position.id.clone(), 0);
                 Ok(())
             }
@@ -253,7 +276,6 @@ impl<S: ReplicationSession, P: Publisher> Stream<'_, S, P> {
     /// Says that a row is left out for good.
     pub(super) fn left_out(&mut self, position: &RowPosition, reason: &(dyn Error + Send + Sync)) {
         tracing::warn!(row = %position, reason = causes::text(reason), "row left out (on.error=skip)");
-        self.config.status.add_skipped();
     }
 
     async fn dead_letter(
@@ -277,7 +299,7 @@ impl<S: ReplicationSession, P: Publisher> Stream<'_, S, P> {
             content,
         };
         let event = self.router.dead_letter(&topic, &poison);
-        self.config.status.add_dead_letter();
+        self.unit.count_dead_letter();
         self.publish(event, position, commit_time_micros).await
     }
 }

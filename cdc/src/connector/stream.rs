@@ -323,6 +323,7 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
                 if self.config.delivery == Delivery::AtLeastOnce && self.config.on_error == OnError::Skip =>
             {
                 self.left_out(&position, &*reason);
+                self.config.status.add_skipped();
                 Ok(())
             }
             PublishError::RecordRefused(_) => Err(Ended::Refused(position, error)),

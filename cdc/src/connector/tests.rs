@@ -327,7 +327,7 @@ async fn a_broker_that_does_not_answer_is_said_before_its_timeout() {
 async fn what_will_not_pass_stops_at_once() {
     for error in [
         ReplicationError::Refused { reason: "no".to_owned(), hint: "" },
-        ReplicationError::RowTooLarge { bytes: 2, limit: 1 },
+        ReplicationError::Decode(crate::pgoutput::DecodeError::Empty),
     ] {
         let running = start(vec![Err(error), Ok(Vec::new())], &[], |_| {});
         assert!(matches!(running.task.await.unwrap(), Err(ConnectorError::Postgres(_))));

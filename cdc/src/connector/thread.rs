@@ -16,6 +16,15 @@ use crate::config::ConnectorConfig;
 pub(super) async fn run(config: ConnectorConfig, cancelled: CancellationToken) -> Result<(), ConnectorError> {
     let cancelled = cancelled.child_token();
     let _cancels = cancelled.clone().drop_guard();
+    let end = start(config, cancelled)?;
+    end.await.unwrap_or_else(|_| Err(ConnectorError::Thread("broke off; its panic is in the log".to_owned())))
+}
+
+/// Not `async`: so the connector is compiled with this crate, and as that is optimised, not with whoever awaits it.
+fn start(
+    config: ConnectorConfig,
+    cancelled: CancellationToken,
+) -> Result<oneshot::Receiver<Result<(), ConnectorError>>, ConnectorError> {
     let (ended, end) = oneshot::channel();
     let dispatch = tracing::dispatcher::get_default(Clone::clone);
     let work = Connector::run(config, cancelled).in_current_span();
@@ -28,7 +37,7 @@ pub(super) async fn run(config: ConnectorConfig, cancelled: CancellationToken) -
             let _ = ended.send(outcome);
         })
         .map_err(|error| ConnectorError::Thread(format!("cannot be started: {error}")))?;
-    end.await.unwrap_or_else(|_| Err(ConnectorError::Thread("broke off; its panic is in the log".to_owned())))
+    Ok(end)
 }
 
 fn event_loop() -> std::io::Result<Runtime> {

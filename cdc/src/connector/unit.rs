@@ -43,6 +43,9 @@ pub(crate) struct Reached {
     pub(crate) transactions: u64,
     /// Rows in it.
     pub(crate) rows: u64,
+    /// Those of them that became dead letters, and that were left out: counted here, for a unit may be sent many times.
+    pub(crate) dead_letters: u64,
+    pub(crate) skipped: u64,
 }
 
 /// The unit being filled.
@@ -65,7 +68,14 @@ pub(super) struct Unit {
 impl Unit {
     /// An empty unit behind what is published already.
     pub(super) fn new(published: Progress) -> Unit {
-        let reached = Reached { progress: published, commit_time_micros: 0, transactions: 0, rows: 0 };
+        let reached = Reached {
+            progress: published,
+            commit_time_micros: 0,
+            transactions: 0,
+            rows: 0,
+            dead_letters: 0,
+            skipped: 0,
+        };
         Unit {
             reached,
             opened: None,
@@ -111,6 +121,14 @@ impl Unit {
         if self.opened.is_none() {
             self.opened = Some(Instant::now());
         }
+    }
+
+    pub(super) fn count_dead_letter(&mut self) {
+        self.reached.dead_letters += 1;
+    }
+
+    pub(super) fn count_skipped(&mut self) {
+        self.reached.skipped += 1;
     }
 
     /// A transaction's rows are all there. One without rows opens no unit: it is an idle stream's position.
@@ -180,7 +198,7 @@ impl Unit {
         self.is_urgent = false;
         (self.opened, self.bytes, self.committed) = (None, 0, Some(now));
         let taken = self.reached.clone();
-        (self.reached.transactions, self.reached.rows) = (0, 0);
+        (self.reached.transactions, self.reached.rows, self.reached.dead_letters, self.reached.skipped) = (0, 0, 0, 0);
         taken
     }
 }

@@ -103,14 +103,17 @@ impl DeadLetter {
         Ok(serde_json::from_slice(value)?)
     }
 
-    /// Puts other values into columns; `None` is null.
+    /// Puts other values into columns; `None` is null. An emitted message has the one column `content`.
     ///
     /// # Errors
     /// [`WriteBackError::NoColumn`].
     pub fn mend(&mut self, column: &str, value: Option<&str>) -> Result<(), WriteBackError> {
         let no_column = || WriteBackError::NoColumn(column.to_owned());
-        let place = self.row.as_mut().and_then(|row| row.get_mut(column)).ok_or_else(no_column)?;
-        *place = value.map_or(Value::Null, Value::from);
+        match (&mut self.row, &mut self.message) {
+            (Some(row), _) => *row.get_mut(column).ok_or_else(no_column)? = value.map_or(Value::Null, Value::from),
+            (_, Some(message)) if column == "content" => message.content = value.unwrap_or_default().to_owned(),
+            _ => return Err(no_column()),
+        }
         self.truncated.retain(|cut| cut != column);
         Ok(())
     }

@@ -25,7 +25,7 @@ use super::message::{Cell, Column, Message, Operation, Relation};
 use crate::lsn::Lsn;
 
 /// Microseconds from the Unix epoch to Postgres' (2000-01-01).
-const POSTGRES_EPOCH_MICROS: i64 = 946_684_800_000_000;
+pub(crate) const POSTGRES_EPOCH_MICROS: i64 = 946_684_800_000_000;
 
 /// A message that is not `pgoutput` version 1.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -265,6 +265,6 @@ impl Reader {
 }
 
 /// Postgres' microseconds since 2000-01-01 as microseconds since the Unix epoch.
-pub(crate) fn unix_micros(postgres_micros: i64) -> i64 {
+fn unix_micros(postgres_micros: i64) -> i64 {
     postgres_micros.saturating_add(POSTGRES_EPOCH_MICROS)
 }

@@ -68,6 +68,19 @@ pub enum Message {
         /// The content, unchanged.
         content: Bytes,
     },
+    /// As [`Message::Emitted`], with a content over `max.row.bytes`, which was not kept.
+    EmittedTooLarge {
+        /// Part of a transaction.
+        transactional: bool,
+        /// Where it lies in the log.
+        lsn: Lsn,
+        /// Whose it is.
+        prefix: String,
+        /// The content's size.
+        bytes: usize,
+        /// Up to 64 KiB of it, to know it by.
+        beginning: Bytes,
+    },
 }
 
 /// Changes that are recognised only to be ignored.
@@ -127,4 +140,9 @@ pub enum Cell {
     Text(Bytes),
     /// The value as its type's binary output; only when asked for, which we never do.
     Binary(Bytes),
+    /// A value that `max.row.bytes` had no room for.
+    TooLarge {
+        /// Its size.
+        bytes: usize,
+    },
 }

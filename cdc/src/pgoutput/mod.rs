@@ -4,12 +4,14 @@
 //! Format: PostgreSQL documentation, "Logical Replication Message Formats". Invariant: bytes from outside never
 //! panic, never choose an allocation's size, and a message is taken only when all of its bytes are accounted for.
 
+mod budget;
 mod decode;
 mod message;
 
 #[cfg(test)]
 mod tests;
 
-pub(crate) use decode::unix_micros;
+pub(crate) use budget::RowBudget;
+pub(crate) use decode::POSTGRES_EPOCH_MICROS;
 pub use decode::{DecodeError, decode};
 pub use message::{Cell, Column, Message, Operation, Relation};

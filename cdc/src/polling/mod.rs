@@ -38,7 +38,7 @@ use crate::outbox;
 use crate::postgres_url::PostgresUrl;
 use crate::progress::Progress;
 use crate::quoting::TableName;
-use crate::replication::pgwire::of_control;
+use crate::replication::postgres::of_control;
 use crate::replication::{
     ReplicationError, ReplicationEvent, ReplicationSession, ReplicationSource, Resume, ServerIdentity,
 };

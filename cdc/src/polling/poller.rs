@@ -19,7 +19,7 @@ use super::window::{AHEAD_MAX, Seen, Window, WindowError};
 use super::{Delivery, Options, Resumed, Said};
 use crate::control::{Control, ControlError};
 use crate::lsn::Lsn;
-use crate::replication::pgwire::of_control;
+use crate::replication::postgres::of_control;
 use crate::replication::{ReplicationError, ReplicationEvent};
 use crate::stored::{Table, TableError};
 

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 
 use super::look::Look;
-use super::poller::{Poller, Published, Stopped, refused};
+use super::poller::{Poller, Published, Stopped};
 use super::window::Window;
-use crate::pgoutput::{Cell, Message};
+use crate::pgoutput::{Cell, Message, RowBudget};
 use crate::quoting::{identifier, literal};
 use crate::replication::ReplicationEvent;
 use crate::stored::{Rows, Table, TransactionIds, ask};
@@ -80,17 +80,19 @@ impl Poller {
         Ok(())
     }
 
-    async fn row(&self, table: &Table, row: Vec<Cell>) -> Result<(), Stopped> {
+    async fn row(&self, table: &Table, mut row: Vec<Cell>) -> Result<(), Stopped> {
         let length = |cell: &Cell| if let Cell::Text(text) = cell { text.len() } else { 0 };
         let bytes = row.iter().map(length).sum();
         if bytes > self.options.row_bytes_max {
-            let id = self.id_of(table, &row).map(|id| String::from_utf8_lossy(&id[..id.len().min(100)]).into_owned());
-            return Err(refused(format!(
-                "the row of {} with id {} has {bytes} bytes, more than max.row.bytes ({}); raise it, or delete the row to lose it",
-                table.quoted(),
-                id.unwrap_or_default(),
-                self.options.row_bytes_max
-            )));
+            let mut budget = RowBudget::new(self.options.row_bytes_max);
+            for cell in &mut row {
+                let Cell::Text(text) = cell else { continue };
+                // Copied: as a slice the id would keep all of the row in memory.
+                *cell = match budget.takes(text.len()) {
+                    true => Cell::Text(Bytes::copy_from_slice(text)),
+                    false => Cell::TooLarge { bytes: text.len() },
+                };
+            }
         }
         self.say(ReplicationEvent::Message(Message::Insert { relation_id: table.relation.id, row }), bytes).await
     }

@@ -341,7 +341,6 @@ async fn what_cannot_be_polled_says_why() -> Result<()> {
             "public.lost does not exist",
         ),
         (server.url(), Options { column: Some("at".to_owned()), ..options() }, Resumed::default(), "no column at"),
-        (server.url(), Options { row_bytes_max: 10, ..options() }, Resumed::default(), "more than max.row.bytes (10)"),
         (server.url(), options(), of_another_mode, "not one of polling"),
         (server.url(), options(), Resumed { state: Some(ahead), ..Resumed::default() }, "failed over with a loss"),
     ] {

@@ -1,10 +1,10 @@
-//! The stream of changes from Postgres, behind a trait with two implementations: Postgres itself ([`pgwire`]) and a
+//! The stream of changes from Postgres, behind a trait with two implementations: Postgres itself ([`postgres`]) and a
 //! script that can fail at any point (tests).
 //!
 //! First stage of the connector. Invariant: nothing here decides what is confirmed; [`ReplicationSession::confirm`]
 //! is told.
 
-pub(crate) mod pgwire;
+pub(crate) mod postgres;
 #[cfg(test)]
 pub(crate) mod scripted;
 #[cfg(test)]
@@ -12,6 +12,7 @@ mod tests;
 mod watchdog;
 
 use std::future::Future;
+use std::io;
 
 use thiserror::Error;
 
@@ -168,16 +169,6 @@ pub(crate) enum ReplicationError {
     /// The database is not set up.
     #[error("the database is not ready")]
     NotReady(Vec<CheckFailure>),
-    /// One row's message is larger than allowed.
-    #[error(
-        "a row of {bytes} bytes is larger than max.row.bytes ({limit}); the rows before it are published; raise max.row.bytes above its size, and on.error decides if the cluster refuses it"
-    )]
-    RowTooLarge {
-        /// The message's size.
-        bytes: usize,
-        /// The limit.
-        limit: usize,
-    },
     /// A message that is not `pgoutput`.
     #[error("a message from Postgres cannot be read")]
     Decode(#[from] DecodeError),
@@ -187,5 +178,14 @@ impl ReplicationError {
     /// Whether opening a new session may help.
     pub(crate) fn is_retryable(&self) -> bool {
         matches!(self, ReplicationError::Lost(_) | ReplicationError::SlotBusy { .. })
+    }
+}
+
+impl From<io::Error> for ReplicationError {
+    fn from(error: io::Error) -> ReplicationError {
+        ReplicationError::Lost(match error.kind() {
+            io::ErrorKind::UnexpectedEof => "the server closed the stream without a word: its log says why (if `terminating walsender process due to replication timeout`, raise wal_sender_timeout)".into(),
+            _ => error.into(),
+        })
     }
 }

@@ -76,6 +76,19 @@ pub enum PoisonContent<'a> {
     },
     /// The content of an emitted message.
     Message(&'a Bytes),
+    /// The beginning of one that was too large to be kept.
+    MessageCut(&'a Bytes),
+}
+
+impl PoisonContent<'_> {
+    /// Whether the value at `position` was too large to be kept.
+    fn lacks(&self, position: usize) -> bool {
+        match self {
+            PoisonContent::Row { row, .. } => matches!(row.get(position), Some(Cell::TooLarge { .. })),
+            PoisonContent::Message(_) => false,
+            PoisonContent::MessageCut(_) => true,
+        }
+    }
 }
 
 /// One column's or member's name and text; none is null.
@@ -146,7 +159,7 @@ fn value(poison: &Poison<'_>, reason: &str) -> String {
         match text {
             None => json.push_str("null"),
             Some(text) => {
-                if json::push_string_cut(&mut json, text, share) {
+                if json::push_string_cut(&mut json, text, share) || poison.content.lacks(position) {
                     truncated.push(name);
                 }
             }
@@ -180,11 +193,13 @@ fn parts<'a>(content: &PoisonContent<'a>) -> (&'static str, Vec<Part<'a>>) {
             let text = |cell: &'a Cell| match cell {
                 Cell::Null | Cell::Unchanged => None,
                 Cell::Text(text) => Some(shown(text)),
+                Cell::TooLarge { .. } => Some("".into()),
                 Cell::Binary(bytes) => Some(hexadecimal(bytes)),
             };
             ("row", row.iter().enumerate().map(|(index, cell)| (name(index), text(cell))).collect())
         }
         PoisonContent::Message(content) => ("message", vec![("content".into(), Some(shown(content)))]),
+        PoisonContent::MessageCut(begun) => ("message", vec![("content".into(), Some(String::from_utf8_lossy(begun)))]),
     }
 }
 

@@ -44,6 +44,14 @@ pub enum RouteError {
         /// The parser's reason.
         reason: String,
     },
+    /// A value or an emitted message that was not kept.
+    #[error(
+        "a value of {bytes} bytes makes the row larger than max.row.bytes; raise that, and the topic's max.message.bytes"
+    )]
+    TooLarge {
+        /// Its size.
+        bytes: usize,
+    },
     /// A value was not sent, or not as text.
     #[error("column number {column} was not sent as text")]
     NotText {

@@ -93,6 +93,7 @@ pub(super) fn cell(row: &[Cell], position: Position) -> Result<Option<Value<'_>>
     match row.get(position.index) {
         Some(Cell::Text(text)) => Ok(Some(Value { text, kind: position.kind })),
         Some(Cell::Null) => Ok(None),
+        Some(&Cell::TooLarge { bytes }) => Err(RouteError::TooLarge { bytes }),
         _ => Err(RouteError::NotText { column: position.index }),
     }
 }

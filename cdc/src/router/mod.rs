@@ -119,6 +119,7 @@ impl Router {
                 let value = |position| fields::cell(row, position).ok().flatten();
                 readable(value(layout.id), value(layout.key), layout.span_context.and_then(value))
             }
+            PoisonContent::MessageCut(_) => Readable::default(),
             PoisonContent::Message(content) => match Members::parse(content) {
                 Ok(members) => readable(
                     members.get(&self.options.event_id),

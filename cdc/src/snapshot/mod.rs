@@ -22,8 +22,6 @@
 
 mod rows;
 
-use bytes::Bytes;
-use pgwire_replication::ReplicationClient;
 use rand::Rng;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
@@ -36,10 +34,11 @@ use crate::polling::poller::{Poller, Published, Stopped};
 use crate::polling::window::{Seen, Window};
 use crate::polling::{Delivery, EVENTS_MAX, Options, Said};
 use crate::progress::Progress;
-use crate::replication::pgwire::{PostgresSession, PostgresSource, explain, of_control};
+use crate::replication::postgres::{PostgresSession, PostgresSource, connect, of_control};
 use crate::replication::{
     ReplicationError, ReplicationEvent, ReplicationSession, ReplicationSource, Resume, ServerIdentity, SlotPosition,
 };
+use crate::walsender::Walsender;
 
 /// A slot, and the rows before it.
 pub(crate) struct SnapshotSource {
@@ -66,7 +65,7 @@ pub(crate) struct SnapshotSession {
 
 /// What 1 has made.
 struct Pending {
-    temporary: ReplicationClient,
+    temporary: Walsender,
     temporary_name: String,
     poller: Poller,
     look: Look,
@@ -116,25 +115,20 @@ impl SnapshotSource {
     /// Step 1.
     async fn begin(&self) -> Result<(ServerIdentity, SnapshotSession), ReplicationError> {
         let control = self.slot.prepare(false).await?;
-        let refused = |error| explain(error, self.slot.row_bytes_max);
-        let (mut server, mut temporary) = self.slot.connect(Lsn::ZERO).await.map_err(refused)?;
+        let (mut server, mut temporary) = connect(&self.slot.url, &self.slot.source.slot).await?;
         let temporary_name = format!("pillion_snapshot_{:016x}", rand::rng().random::<u64>());
         tracing::info!("taking a snapshot; this waits for transactions that are open");
         // As servers before 15 take it too.
         let create = format!("CREATE_REPLICATION_SLOT {temporary_name} TEMPORARY LOGICAL pgoutput EXPORT_SNAPSHOT");
-        let answer = temporary.simple_query(&create).await.map_err(refused)?;
-        let text = |index: usize| -> Option<String> {
-            let value: &Option<Bytes> = answer.first()?.get(index)?;
-            String::from_utf8(value.as_ref()?.to_vec()).ok()
-        };
-        let position: Option<Lsn> = text(1).and_then(|position| position.parse().ok());
-        let (Some(position), Some(exported)) = (position, text(2)) else {
+        let answer = temporary.command(&create).await?;
+        let position: Option<Lsn> = answer.get(1).and_then(|position| position.parse().ok());
+        let (Some(position), Some(exported)) = (position, answer.get(2)) else {
             return Err(ReplicationError::Lost("the server made a slot and does not say where".into()));
         };
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         // The snapshot is one of the log on disk: nothing it sees can be taken back.
         let poller = Poller::new(control, self.options.clone(), sender, false);
-        let look = poller.look_with(Some(&exported)).await.map_err(of_stopped)?;
+        let look = poller.look_with(Some(exported)).await.map_err(of_stopped)?;
         let seen = match poller.find(&Seen::default(), &look).await.map_err(of_stopped)? {
             Found::Rows(_, seen) => seen,
             Found::TooMany => return Err(of_stopped(too_many(&look))),
@@ -208,6 +202,10 @@ impl ReplicationSession for SnapshotSession {
 
     fn server_lsn(&self) -> Lsn {
         self.stream.as_ref().map_or(Lsn::ZERO, ReplicationSession::server_lsn)
+    }
+
+    fn bytes_behind(&self) -> u64 {
+        self.stream.as_ref().filter(|_| self.rows.is_none()).map_or(0, ReplicationSession::bytes_behind)
     }
 
     async fn close(mut self) {

@@ -1,6 +1,5 @@
 //! The rows before the slot, said as one transaction; steps 2 to 4 of [`super`].
 
-use pgwire_replication::ReplicationClient;
 use tokio::sync::{mpsc, watch};
 
 use super::of_stopped;
@@ -12,13 +11,14 @@ use crate::polling::window::{Window, WindowError};
 use crate::polling::{Delivery, Options};
 use crate::postgres_url::PostgresUrl;
 use crate::quoting::literal;
-use crate::replication::pgwire::{PostgresSession, PostgresSource, explain, of_control};
+use crate::replication::postgres::{PostgresSession, PostgresSource, of_control};
 use crate::replication::{ReplicationError, ReplicationEvent, ReplicationSource};
+use crate::walsender::Walsender;
 
 /// From step 2 on: waits until it is written down which rows there are, makes the slot and takes it, and says the rows.
 pub(super) async fn begin(
     mut source: PostgresSource,
-    (mut temporary, temporary_name): (ReplicationClient, String),
+    (mut temporary, temporary_name): (Walsender, String),
     (mut poller, look, window): (Poller, Look, Window),
     mut committed: watch::Receiver<Lsn>,
 ) -> Result<Option<PostgresSession>, ReplicationError> {
@@ -30,7 +30,7 @@ pub(super) async fn begin(
 
     let (from, to) = (literal(&temporary_name), literal(&source.source.slot));
     let copy = format!("SELECT pg_copy_logical_replication_slot({from}, {to}, false)");
-    temporary.simple_query(&copy).await.map_err(|error| explain(error, source.row_bytes_max))?;
+    temporary.command(&copy).await?;
     tracing::info!(slot = source.source.slot, position = %window.end(), "slot made; rows that were there before it come first");
     let (_, stream) = source.open(None).await?;
     drop(temporary);

@@ -1,19 +1,17 @@
 //! TLS to Postgres, for both connections, as libpq's options ask for it.
 //!
 //! [`TlsSettings`] says what is wanted, [`TlsSettings::client_config`] makes rustls' configuration of it, reading the
-//! files anew for each connection so that renewed certificates are taken without a restart. The control connection
-//! takes it directly; the replication library by way of a [`Tunnel`], for with TLS of its own it would bring a second
-//! cryptographic library, other root certificates and other messages.
+//! files anew for each connection so that renewed certificates are taken without a restart.
 
 mod binding;
 mod explain;
+mod negotiation;
 mod settings;
-mod tunnel;
 mod verifier;
 
 pub(crate) use explain::{explain, no_tls};
+pub(crate) use negotiation::{Socket, connect};
 pub(crate) use settings::{ChannelBinding, SettingsError, TlsMode, TlsSettings};
-pub(crate) use tunnel::{NegotiationError, open_tunnel};
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

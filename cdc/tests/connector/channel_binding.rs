@@ -109,7 +109,9 @@ async fn whoever_stands_between_with_a_trusted_certificate_is_found_out_on_both_
 async fn a_binding_that_is_required_and_not_to_be_had_is_refused_with_what_to_do() -> Result<()> {
     let encrypted = Encrypted::start().await?;
     let require = format!("{FULL}&channel_binding=require");
-    for admitted in ["hostssl all relay all trust", "hostssl all relay all password"] {
+    let as_md5 = format!("set password_encryption = md5; alter role relay password '{PASSWORD}'");
+    encrypted.server.connect().await?.batch_execute(&as_md5).await?;
+    for admitted in ["hostssl all relay all trust", "hostssl all relay all password", "hostssl all relay all md5"] {
         encrypted.admit(admitted).await?;
         encrypted.works("localhost", FULL).await?;
         refusal(&encrypted.config(PASSWORD, "localhost", &require), "scram-sha-256 in pg_hba.conf").await?;

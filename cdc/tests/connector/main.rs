@@ -10,6 +10,7 @@ mod doctor_server;
 mod findings;
 mod interrupted_setup;
 mod no_silent_loss;
+mod oversized;
 mod polling;
 mod polling_looked_after;
 mod privileges;

@@ -4,6 +4,7 @@
 //! the producer, each consumer and the rest have a pool each.
 
 use std::collections::HashMap;
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -30,9 +31,17 @@ pub(crate) struct Connector {
     pub(crate) cancelled: CancellationToken,
 }
 
+type Connecting<'a> = Pin<Box<dyn Future<Output = Result<Arc<Connection>, ConnectionError>> + Send + 'a>>;
+
 impl Connector {
     /// Connects to `host:port`, learns the broker's versions, and authenticates where that is wanted.
-    pub(crate) async fn connect(&self, address: Arc<str>) -> Result<Arc<Connection>, ConnectionError> {
+    ///
+    /// Boxed: every request may have to connect, and would carry the handshakes' state and code along.
+    pub(crate) fn connect(&self, address: Arc<str>) -> Connecting<'_> {
+        Box::pin(self.shake_hands(address))
+    }
+
+    async fn shake_hands(&self, address: Arc<str>) -> Result<Arc<Connection>, ConnectionError> {
         let timeout = self.request_timeout.min(CONNECT_TIMEOUT_MAX);
         let security = &*self.security;
         let transport = Transport::connect(&address, security.tls.as_ref(), timeout).await?;

@@ -53,9 +53,12 @@ fn run_boxed(
     adjust: Box<dyn FnOnce(&mut TelemetrySettings) + '_>,
     work: Pin<Box<dyn Future<Output = Result<()>> + '_>>,
 ) -> Result<()> {
+    if kind == Kind::Service {
+        pillion_broker::reserve_descriptors();
+    }
     let mut settings = TelemetrySettings::from_environment("pillion", env!("CARGO_PKG_VERSION"))?;
     if !log_level::is_in_environment() {
-        settings.log_filter = log_level::filter(level.unwrap_or(if kind == Kind::Service { "info" } else { "warn" }));
+        settings.log_filter = level.unwrap_or(if kind == Kind::Service { "info" } else { "warn" }).to_owned();
     }
     if kind != Kind::Service {
         settings.log_format = settings.log_format.or(Some(LogFormat::Human));

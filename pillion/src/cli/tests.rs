@@ -1,4 +1,3 @@
-use clap::CommandFactory;
 use clap::error::ErrorKind;
 
 use super::*;
@@ -9,7 +8,7 @@ fn parsed(arguments: &str) -> Result<CommandLine, clap::Error> {
 
 #[test]
 fn the_command_line_is_consistent() {
-    CommandLine::command().debug_assert();
+    CommandLine::whole().debug_assert();
 }
 
 /// Every command that does something, as `topic create`, without those that only hold others.
@@ -25,7 +24,7 @@ fn commands(above: &str, command: &clap::Command) -> Vec<(String, clap::Command)
 
 #[test]
 fn every_command_shows_examples() {
-    for (name, command) in commands("", &CommandLine::command()) {
+    for (name, command) in commands("", &CommandLine::whole()) {
         let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
         assert!(help.contains("Examples:") && help.contains(&format!("pillion {name}")), "pillion {name}: {help}");
     }
@@ -132,14 +131,14 @@ fn every_command_explains_itself_with_examples() {
         {
             assert!(argument.get_help().is_some(), "{path}: {} is not explained", argument.get_id());
         }
-        for subcommand in command.get_subcommands_mut() {
+        for subcommand in command.get_subcommands_mut().filter(|one| one.get_name() != "help") {
             let path = format!("{path} {}", subcommand.get_name());
             check(subcommand, &path);
         }
     }
-    let mut command = CommandLine::command();
+    let mut command = CommandLine::whole();
     check(&mut command, "pillion");
-    for subcommand in command.get_subcommands_mut().filter(|subcommand| subcommand.get_name() != "outbox") {
+    for subcommand in command.get_subcommands_mut().filter(|subcommand| subcommand.get_name() != "help") {
         let help = subcommand.render_long_help().to_string();
         assert!(help.contains("Examples:"), "{} has no examples", subcommand.get_name());
     }
@@ -221,7 +220,7 @@ fn what_prints_something_prints_json_too() {
         subcommands.iter().for_each(|one| check(one, format!("{path} {}", one.get_name()).trim(), without));
     }
     let mut without = Vec::new();
-    check(&CommandLine::command(), "", &mut without);
+    check(&CommandLine::whole(), "", &mut without);
     // Those that run on, and those that write a file's content.
     let known = ["run", "broker", "cdc", "dev", "demo", "generate completions", "generate man"];
     assert_eq!(without, known);

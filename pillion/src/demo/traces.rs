@@ -24,6 +24,7 @@ use parking_lot::Mutex;
 use pillion_trace_context::telemetry::{CollectorSettings, ExportSettings, Protocol, TelemetrySettings};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 
 use store::Store;
 
@@ -63,16 +64,7 @@ impl TraceView {
         let told = stop.clone();
         let work = move || {
             let router = routes::router(Arc::new(Mutex::new(Store::default())));
-            runtime.block_on(async {
-                tokio::select! {
-                    served = axum::serve(listener, router) => {
-                        if let Err(error) = served {
-                            tracing::warn!(%error, "the trace view has ended");
-                        }
-                    }
-                    () = told.cancelled() => {}
-                }
-            });
+            runtime.block_on(pillion_console::serve_routes(listener, router, TaskTracker::new(), told));
         };
         let thread = std::thread::Builder::new().name("trace-view".to_owned()).spawn(work);
         let thread = thread.context("cannot start the trace view's thread")?;

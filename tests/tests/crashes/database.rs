@@ -17,7 +17,14 @@ async fn a_slot_that_a_crash_of_postgres_set_back_repeats_nothing() -> Result<()
     // Now and then Postgres has just written the slot's position for a reason of its own; then it is tried again.
     let mut was_set_back = 0;
     for _ in 0..8 {
-        scene.events_arrive(200).await?;
+        // Only a slot that has been told something since has something to forget.
+        let found_at = scene.confirmed().await?;
+        for _ in 0..100 {
+            scene.events_arrive(200).await?;
+            if scene.confirmed().await? > found_at {
+                break;
+            }
+        }
         let before = scene.confirmed().await?;
         scene.kill_connector().await?;
         scene.postgres.kill()?;

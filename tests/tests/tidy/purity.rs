@@ -4,7 +4,7 @@ use crate::paths::{is_within, paths};
 use crate::workspace::{assert_none, rust_files};
 
 /// Whatever acts on the world. `std::io` stays allowed: its traits and errors move no byte by themselves.
-const ACTING: [&str; 12] = [
+const ACTING: [&str; 11] = [
     "std::fs",
     "std::net",
     "std::process",
@@ -15,7 +15,6 @@ const ACTING: [&str; 12] = [
     "tokio",
     "tokio_util",
     "tokio_postgres",
-    "pgwire_replication",
     "rustix",
 ];
 

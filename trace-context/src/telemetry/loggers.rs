@@ -23,8 +23,7 @@ const CHANGED_MAX: usize = 200;
 const NAME_MAX: usize = 200;
 
 /// The loggers listed, which are modules that write lines. Any module of these crates can be named.
-const KNOWN: [&str; 34] = [
-    "pgwire_replication",
+const KNOWN: [&str; 33] = [
     "pillion",
     "pillion::embedded_postgres",
     "pillion::reloading",

@@ -19,8 +19,6 @@ use tracing_subscriber::registry::LookupSpan;
 const KEPT_MAX: usize = 50;
 /// Bytes kept of one.
 const TEXT_BYTES_MAX: usize = 1024;
-/// A library whose lost connections the connector tells of itself.
-const SILENT: &str = "pgwire_replication";
 
 static RECENT: Mutex<VecDeque<RecentWarning>> = Mutex::new(VecDeque::new());
 
@@ -51,7 +49,7 @@ where
 }
 
 fn is_wanted(metadata: &Metadata<'_>) -> bool {
-    *metadata.level() <= Level::WARN && metadata.is_event() && !metadata.target().starts_with(SILENT)
+    *metadata.level() <= Level::WARN && metadata.is_event()
 }
 
 struct Recent;

@@ -1,7 +1,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use pgwire_replication::{ReplicationClient, ReplicationConfig};
 use pillion_test_postgres::Server;
 
 use super::{made_at, slot_made_at, slot_state, until_slot_is_free};
@@ -9,6 +8,7 @@ use crate::control::Control;
 use crate::lsn::Lsn;
 use crate::outbox::{Setup, Source, apply_with, init_sql};
 use crate::postgres_url::PostgresUrl;
+use crate::walsender::Walsender;
 
 fn source() -> Source {
     Source {
@@ -90,10 +90,8 @@ async fn waiting_for_a_slot_ends_when_its_holder_leaves() {
     let control = Control::connect(&url).await.unwrap();
     until_slot_is_free(&control, "pillion").await.unwrap();
     apply_with(&control, &source(), &Setup::default()).await.unwrap();
-    let publication = crate::quoting::identifier(&source().publication);
-    let config = ReplicationConfig::new(url.host(), url.user(), "", url.database(), "pillion", publication);
-    let mut holder = ReplicationClient::connect(config.with_port(url.port())).await.unwrap();
-    holder.wait_started().await.unwrap();
+    let holder = Walsender::connect(&url, "pillion").await.unwrap();
+    let holder = holder.stream(("pillion", &source().publication), Lsn::ZERO, 1024).await.unwrap();
     assert!(slot_state(&control, "pillion").await.unwrap().unwrap().active_pid.is_some());
 
     let waiting = tokio::spawn(async move { until_slot_is_free(&control, "pillion").await });
@@ -106,6 +104,6 @@ async fn waiting_for_a_slot_ends_when_its_holder_leaves() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     assert!(!waiting.is_finished());
-    holder.shutdown().await.unwrap();
+    holder.close().await;
     waiting.await.unwrap().unwrap();
 }

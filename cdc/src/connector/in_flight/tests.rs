@@ -42,7 +42,7 @@ fn commit(queue: &mut Queue, end_lsn: u64) {
         last_event_id: None,
         snapshot: None,
     };
-    let reached = Reached { progress, commit_time_micros: 0, transactions: 1, rows: 0 };
+    let reached = Reached { progress, commit_time_micros: 0, transactions: 1, rows: 0, dead_letters: 0, skipped: 0 };
     queue.push_commit(ready(Ok(())), Committing { reached, sent: None });
 }
 

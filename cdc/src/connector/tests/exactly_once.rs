@@ -309,12 +309,3 @@ async fn another_history_under_published_positions_halts_with_the_slot_untouched
         running.stop().await.unwrap();
     }
 }
-
-#[tokio::test(start_paused = true)]
-async fn rows_before_one_that_is_too_large_to_be_read_are_committed() {
-    let mut steps = transactions(&["a"]);
-    steps.extend([begin(20), row("b"), Step::Fail(ReplicationError::RowTooLarge { bytes: 2, limit: 1 })]);
-    let mut running = exactly_once(vec![Ok(steps)], &[], &[], OnError::Skip);
-    (&mut running.task).await.unwrap().unwrap_err();
-    assert_eq!(running.stored(), ["a", "b"]);
-}

@@ -125,7 +125,10 @@ pub(super) const KEYS: &[Key] = &[
         key("max.bytes.in.flight", "long", "65536 or more", "bytes sent and not yet acknowledged: bounds memory"),
         "8388608",
     ),
-    with(key("max.row.bytes", "long", "1024 to 1073741824", "the largest row taken from Postgres"), "16777216"),
+    with(
+        key("max.row.bytes", "long", "1024 to 1073741824", "bytes kept of a row; beyond, on.error decides"),
+        "16777216",
+    ),
     with(key("table.field.event.id", "text", COLUMN, "the event's id, sent as header id"), "id"),
     with(key("table.field.event.key", "text", COLUMN, "the record's key"), "aggregateid"),
     with(key("table.field.event.type", "text", COLUMN, "the kind of event, sent as header type"), "type"),

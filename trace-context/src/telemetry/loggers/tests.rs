@@ -19,12 +19,12 @@ fn change(name: &str, level: Option<LevelFilter>) -> LoggerChange {
 
 #[test]
 fn a_logger_has_the_level_of_the_longest_name_above_it() {
-    let levels = levels("info,pillion_cdc=debug,pillion_cdc::snapshot=error,pgwire_replication=off,[spans]=trace");
+    let levels = levels("info,pillion_cdc=debug,pillion_cdc::snapshot=error,pillion_client=off,[spans]=trace");
     assert_eq!(level_of(&levels, ROOT), LevelFilter::INFO);
     assert_eq!(level_of(&levels, "pillion_broker::log"), LevelFilter::INFO);
     assert_eq!(level_of(&levels, "pillion_cdc::connector"), LevelFilter::DEBUG);
     assert_eq!(level_of(&levels, "pillion_cdc::snapshot"), LevelFilter::ERROR);
-    assert_eq!(level_of(&levels, "pgwire_replication"), LevelFilter::OFF);
+    assert_eq!(level_of(&levels, "pillion_client"), LevelFilter::OFF);
     assert!(levels.list().iter().all(|(name, _)| !name.contains('[')));
 }
 

@@ -1,0 +1,22 @@
+//! Which values of a row are kept under `max.row.bytes`: one rule for rows of the log and of the table.
+
+/// Values up to this size are always kept: id, key and trace context say which row it was that had no room.
+const SMALL_BYTES: usize = 1024;
+
+/// The bytes that are left for a row's values, which are offered in their order.
+pub(crate) struct RowBudget(usize);
+
+impl RowBudget {
+    pub(crate) fn new(row_bytes_max: usize) -> RowBudget {
+        RowBudget(row_bytes_max)
+    }
+
+    /// Whether a value of so many bytes is kept; it counts then.
+    pub(crate) fn takes(&mut self, bytes: usize) -> bool {
+        let fits = bytes <= self.0.max(SMALL_BYTES);
+        if fits {
+            self.0 = self.0.saturating_sub(bytes);
+        }
+        fits
+    }
+}

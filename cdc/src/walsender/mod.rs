@@ -1,0 +1,131 @@
+//! A replication connection: the conversation with Postgres' walsender, which `tokio-postgres` cannot have.
+//!
+//! ```text
+//! connect ─▶ authentication ─▶ commands (IDENTIFY_SYSTEM, …) ─▶ START_REPLICATION ─▶ stream
+//! ```
+//!
+//! PostgreSQL documentation, "Streaming Replication Protocol" and "Message Formats". Requests are encoded, and passwords
+//! proved, by `postgres-protocol`. Invariant: a length from outside is held against a bound before memory is taken for it.
+
+mod authentication;
+mod frames;
+mod oversized;
+mod stream;
+#[cfg(test)]
+mod tests;
+
+use std::io;
+
+use bytes::{Buf, Bytes, BytesMut};
+use postgres_protocol::message::frontend;
+use tokio::io::{AsyncWriteExt, WriteHalf};
+
+use crate::lsn::Lsn;
+use crate::postgres_url::PostgresUrl;
+use crate::quoting::identifier;
+use crate::replication::ReplicationError;
+use crate::tls::{self, Socket};
+use authentication::Credentials;
+use frames::{Frame, FrameReader, malformed};
+pub(crate) use stream::WalStream;
+
+/// Text of values as the router expects it, whatever the server's or the role's settings are.
+const SESSION_OPTIONS: &str =
+    "-c datestyle=ISO -c intervalstyle=postgres -c timezone=UTC -c bytea_output=hex -c extra_float_digits=1";
+
+/// A connection that takes commands. Dropping it closes it.
+pub(crate) struct Walsender {
+    frames: FrameReader,
+    writer: WriteHalf<Socket>,
+}
+
+impl Walsender {
+    /// Connects and authenticates, for however long that takes. The server lists it as `pillion <slot>`.
+    ///
+    /// # Errors
+    /// [`ReplicationError`] says whether another try may help.
+    pub(crate) async fn connect(url: &PostgresUrl, slot: &str) -> Result<Walsender, ReplicationError> {
+        let (socket, end_point) = tls::connect(url).await?;
+        let mut walsender = Walsender::over(socket);
+        let parameters = [
+            ("user", url.user()),
+            ("database", url.database()),
+            ("replication", "database"),
+            ("client_encoding", "UTF8"),
+            ("application_name", &format!("pillion {slot}")),
+            ("options", SESSION_OPTIONS),
+        ];
+        walsender.send(|bytes| frontend::startup_message(parameters, bytes)).await?;
+        let binding = url.tls().channel_binding();
+        walsender.authenticate(Credentials { user: url.user(), password: url.password(), binding, end_point }).await?;
+        walsender.until_ready().await?;
+        Ok(walsender)
+    }
+
+    /// Runs a replication command or a statement; answers its last row as text, NULL as nothing.
+    ///
+    /// # Errors
+    /// The connection goes on after [`ReplicationError::Refused`] unless the server has closed it.
+    pub(crate) async fn command(&mut self, command: &str) -> Result<Vec<String>, ReplicationError> {
+        self.send(|bytes| frontend::query(command, bytes)).await?;
+        self.until_ready().await
+    }
+
+    /// Takes the slot and streams from `start`, or from where the slot is if that is later. Of a row, `row_bytes_max`
+    /// bytes are read ([`crate::pgoutput::RowBudget`]).
+    ///
+    /// # Errors
+    /// [`ReplicationError::SlotBusy`] while another has the slot.
+    pub(crate) async fn stream(
+        mut self,
+        (slot, publication): (&str, &str),
+        start: Lsn,
+        row_bytes_max: usize,
+    ) -> Result<WalStream, ReplicationError> {
+        // Unquoted names in the list are folded to lower case; these commands know no strings with escapes.
+        let (slot, publication) = (identifier(slot), identifier(publication).replace('\'', "''"));
+        let options = format!("proto_version '1', publication_names '{publication}', messages 'true'");
+        let command = format!("START_REPLICATION SLOT {slot} LOGICAL {start} ({options})");
+        self.send(|bytes| frontend::query(&command, bytes)).await?;
+        match self.frames.next().await? {
+            Frame { tag: frames::COPY_BOTH, .. } => Ok(WalStream::start(self, row_bytes_max)),
+            other => Err(other.into_error()),
+        }
+    }
+
+    fn over(socket: Socket) -> Walsender {
+        let (reader, writer) = tokio::io::split(socket);
+        Walsender { frames: FrameReader::new(reader), writer }
+    }
+
+    async fn send(&mut self, encode: impl FnOnce(&mut BytesMut) -> io::Result<()>) -> io::Result<()> {
+        let mut bytes = BytesMut::new();
+        encode(&mut bytes)?;
+        self.writer.write_all(&bytes).await?;
+        self.writer.flush().await
+    }
+
+    async fn until_ready(&mut self) -> Result<Vec<String>, ReplicationError> {
+        let mut answer = Ok(Vec::new());
+        loop {
+            match self.frames.next().await {
+                Ok(Frame { tag: frames::READY, .. }) => return answer,
+                Ok(Frame { tag: frames::DATA_ROW, body }) => answer = values(body).ok_or_else(|| malformed("a row")),
+                Ok(frame @ Frame { tag: frames::ERROR, .. }) => answer = Err(frame.into_error()),
+                Ok(_) => {}
+                // The server's last word says why it has closed.
+                Err(error) => return answer.and(Err(error)),
+            }
+        }
+    }
+}
+
+/// DataRow: `count:i16 × { length:i32 bytes }`, −1 for NULL.
+fn values(mut row: Bytes) -> Option<Vec<String>> {
+    let count = row.try_get_u16().ok()?;
+    let value = |_| {
+        let length = usize::try_from(row.try_get_i32().ok()?).unwrap_or(0);
+        (length <= row.len()).then(|| String::from_utf8_lossy(&row.split_to(length)).into_owned())
+    };
+    (0..count).map(value).collect()
+}

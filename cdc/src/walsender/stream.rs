@@ -1,0 +1,180 @@
+//! A started stream: one task reads and decodes, another tells the server how far we are.
+//!
+//! ```text
+//! from the server   w  position:i64  log_end:i64  time:i64  pgoutput message
+//!                   k  log_end:i64  time:i64  wants_answer:u8
+//! to the server     r  written:i64  flushed:i64  applied:i64  time:i64  wants_answer:u8
+//! ```
+//!
+//! Invariants: no more is read ahead than one buffer's worth, or one row that is larger; the rest waits in the server. Status
+//! goes out whether or not anything is read, so a slow broker never makes Postgres drop the connection.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use postgres_protocol::message::frontend;
+use tokio::io::{AsyncReadExt, AsyncWriteExt, WriteHalf};
+use tokio::sync::{Notify, mpsc};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use super::frames::{Buffered, COPY_DATA, Frame, FrameReader, malformed};
+use super::{Walsender, oversized};
+use crate::lsn::Lsn;
+use crate::pgoutput;
+use crate::replication::{ReplicationError, ReplicationEvent};
+use crate::tls::Socket;
+
+/// Between two statuses that nobody asked for: well within a `wal_sender_timeout` of one second.
+const STATUS_INTERVAL: Duration = Duration::from_millis(400);
+/// Longest wait for the server to take the last status and let go of the slot.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Bytes before a `pgoutput` message, and those of a keepalive.
+const DATA_HEADER_BYTES: usize = 25;
+const KEEPALIVE_BYTES: usize = 18;
+
+/// An event and where it stands in the server's log; 0 for the description of a table or type.
+type Placed = (Lsn, ReplicationEvent);
+
+/// The changes of a slot. Dropping it closes the connection without a word.
+pub(crate) struct WalStream {
+    batch: std::vec::IntoIter<Placed>,
+    batches: mpsc::Receiver<Result<Vec<Placed>, ReplicationError>>,
+    status: Arc<Status>,
+    _tasks: JoinSet<()>,
+}
+
+/// What the server is to be told.
+#[derive(Default)]
+struct Status {
+    /// 0, which moves no slot, until something is confirmed.
+    confirmed: AtomicU64,
+    is_last: AtomicBool,
+    due: Notify,
+}
+
+impl WalStream {
+    pub(super) fn start(Walsender { frames, writer }: Walsender, row_bytes_max: usize) -> WalStream {
+        let (sender, batches) = mpsc::channel(1);
+        let status = Arc::new(Status::default());
+        let mut tasks = JoinSet::new();
+        tasks.spawn(Reader { frames, row_bytes_max, status: Arc::clone(&status) }.run(sender));
+        let reporting = report(writer, Arc::clone(&status));
+        // Of a connection that takes nothing the reader hears too, and perhaps why.
+        tasks.spawn(async { drop(reporting.await) });
+        WalStream { batch: Vec::new().into_iter(), batches, status, _tasks: tasks }
+    }
+
+    /// The next event; dropping the future loses none.
+    ///
+    /// # Errors
+    /// The stream is over; everything that came before has been given out.
+    pub(crate) async fn next(&mut self) -> Result<Placed, ReplicationError> {
+        loop {
+            if let Some(placed) = self.batch.next() {
+                return Ok(placed);
+            }
+            let over = || ReplicationError::Lost("the stream has ended".into());
+            self.batch = self.batches.recv().await.ok_or_else(over)??.into_iter();
+        }
+    }
+
+    /// Lets the server forget everything before `lsn`, with the next status.
+    pub(crate) fn confirm(&self, lsn: Lsn) {
+        self.status.confirmed.fetch_max(lsn.as_u64(), Ordering::SeqCst);
+    }
+
+    /// Sends what was confirmed and leaves. Giving up loses nothing: what the server has not heard of, it sends again.
+    pub(crate) async fn close(mut self) {
+        self.status.is_last.store(true, Ordering::SeqCst);
+        self.status.due.notify_one();
+        // Closed with bytes unread, the socket would be reset, and the status lost with it.
+        let _ = timeout(CLOSE_TIMEOUT, async { while self.batches.recv().await.is_some() {} }).await;
+    }
+}
+
+struct Reader {
+    frames: FrameReader,
+    row_bytes_max: usize,
+    status: Arc<Status>,
+}
+
+impl Reader {
+    async fn run(mut self, batches: mpsc::Sender<Result<Vec<Placed>, ReplicationError>>) {
+        while let Ok(room) = batches.reserve().await {
+            let mut batch = Vec::new();
+            let read = self.read(&mut batch).await;
+            room.send(Ok(batch));
+            if let Err(error) = read {
+                let _ = batches.send(Err(error)).await;
+                return;
+            }
+        }
+    }
+
+    /// Waits for one event, and takes those along that came with it.
+    async fn read(&mut self, batch: &mut Vec<Placed>) -> Result<(), ReplicationError> {
+        loop {
+            match self.frames.buffered(DATA_HEADER_BYTES + self.row_bytes_max)? {
+                Buffered::Frame(Frame { tag: COPY_DATA, body }) => batch.push(self.event(body)?),
+                Buffered::Frame(other) => return Err(other.into_error()),
+                _ if !batch.is_empty() => return Ok(()),
+                Buffered::Lacking(bytes) => self.frames.fill(bytes).await?,
+                Buffered::Oversized(length) => {
+                    let (mut body, mut header) = (self.frames.body(length), [0; DATA_HEADER_BYTES]);
+                    body.read_exact(&mut header).await?;
+                    let message = oversized::read(&mut body, self.row_bytes_max).await?;
+                    batch.push((position(&header), ReplicationEvent::Message(message)));
+                }
+            }
+        }
+    }
+
+    fn event(&self, mut body: Bytes) -> Result<Placed, ReplicationError> {
+        match body[..] {
+            [b'w', ..] if body.len() >= DATA_HEADER_BYTES => {
+                let at = position(&body);
+                body.advance(DATA_HEADER_BYTES);
+                Ok((at, ReplicationEvent::Message(pgoutput::decode(body)?)))
+            }
+            [b'k', .., wants_answer] if body.len() == KEEPALIVE_BYTES => {
+                let (wal_end, is_urgent) = (position(&body), wants_answer != 0);
+                if is_urgent {
+                    self.status.due.notify_one();
+                }
+                Ok((wal_end, ReplicationEvent::KeepAlive { wal_end, is_urgent }))
+            }
+            _ => Err(malformed("data")),
+        }
+    }
+}
+
+/// The first field of a whole header or keepalive.
+fn position(header: &[u8]) -> Lsn {
+    Lsn::new((&header[1..]).get_u64())
+}
+
+async fn report(mut writer: WriteHalf<Socket>, status: Arc<Status>) -> io::Result<()> {
+    loop {
+        let _ = timeout(STATUS_INTERVAL, status.due.notified()).await;
+        let is_last = status.is_last.load(Ordering::SeqCst);
+        let confirmed = status.confirmed.load(Ordering::SeqCst).to_be_bytes();
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_micros() as i64;
+        let mut body = [b"r".as_slice(), &confirmed, &confirmed, &confirmed].concat();
+        body.put_i64(now - pgoutput::POSTGRES_EPOCH_MICROS);
+        body.put_u8(0);
+        let mut bytes = BytesMut::new();
+        frontend::CopyData::new(&body[..])?.write(&mut bytes);
+        if is_last {
+            frontend::terminate(&mut bytes);
+        }
+        writer.write_all(&bytes).await?;
+        writer.flush().await?;
+        if is_last {
+            return Ok(());
+        }
+    }
+}
