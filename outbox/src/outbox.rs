@@ -1,7 +1,7 @@
 //! Writing events, with tokio-postgres.
 
-use tokio_postgres::Transaction;
 use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{Statement, Transaction};
 use uuid::Uuid;
 
 use crate::event::{Event, Payload};
@@ -18,6 +18,31 @@ pub async fn insert(transaction: &Transaction<'_>, event: Event) -> Result<Uuid,
     let id = event.id;
     insert_rows(transaction, OUTBOX, &[event]).await?;
     Ok(id)
+}
+
+/// The statement for [`insert_prepared`].
+pub const INSERT: &str = "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext) \
+                          VALUES ($1, $2, $3, $4, $5, $6)";
+
+/// As [`insert`], by a `statement` that was prepared of [`INSERT`] on this connection: Postgres does not parse and plan it
+/// again. For pools that keep statements.
+///
+/// # Errors
+/// As [`insert`]; or the payload is not of its column's type.
+pub async fn insert_prepared(
+    transaction: &Transaction<'_>,
+    statement: &Statement,
+    event: Event,
+) -> Result<Uuid, Error> {
+    let payload: &(dyn ToSql + Sync) = match &event.payload {
+        Payload::Json(value) => value,
+        Payload::Bytes(bytes) => bytes,
+        Payload::Null if statement.params().contains(&Type::BYTEA) => &None::<&[u8]>,
+        Payload::Null => &None::<serde_json::Value>,
+    };
+    let (Event { id, aggregate_type, aggregate_id, event_type, .. }, context) = (&event, event.tracing_span_context());
+    transaction.execute(statement, &[id, aggregate_type, aggregate_id, event_type, payload, &context]).await?;
+    Ok(*id)
 }
 
 /// Writes several events to the table `outbox`, to be published in this order: one round trip for each 1,000 of them.

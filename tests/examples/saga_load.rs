@@ -4,6 +4,7 @@
 //! one; then so many a second, with the time from the request until the order service knows that the mail is sent. Spans
 //! are all kept and received in this process.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -78,6 +79,15 @@ async fn main() -> Result<()> {
     latencies.sort_by(f64::total_cmp);
     let at = |share: f64| latencies[((latencies.len() - 1) as f64 * share) as usize];
     println!("at {rate}/s: p50 {:.1} ms, p90 {:.1} ms, p99 {:.1} ms", at(0.5), at(0.9), at(0.99));
+    // The last spans leave with their exporters' next batch.
+    tokio::time::sleep(Duration::from_secs(6)).await;
+    let spans = receiver.all();
+    let ids: HashSet<_> = spans.iter().map(|one| &one.span.span_id).collect();
+    let orphans =
+        spans.iter().map(|one| &one.span.parent_span_id).filter(|parent| !parent.is_empty() && !ids.contains(parent));
+    let traced = spans.iter().filter(|one| one.span.name == "create order").count();
+    let placed = orders + 20 + latencies.len();
+    println!("{} spans of {traced} of {placed} orders; {} lack their parent", spans.len(), orphans.count());
     Ok(())
 }
 

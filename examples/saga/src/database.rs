@@ -63,10 +63,14 @@ impl Database {
     pub fn connect(settings: &Settings, name: &str) -> Result<Database> {
         let mut config: Config = settings.required_database_url()?.parse().context("DATABASE_URL is malformed")?;
         let schema = &settings.database_schema;
-        // The last one: "already exists, skipping" at every start is not worth a log line.
-        let options =
-            format!("-c search_path={schema} -c statement_timeout={SERVER_LIMIT} -c client_min_messages=warning");
-        config.options(options).application_name(name).connect_timeout(STATEMENT_LIMIT);
+        let options = [
+            &format!("-c search_path={schema} -c statement_timeout={SERVER_LIMIT}"),
+            // "Already exists, skipping" at every start is not worth a log line.
+            "-c client_min_messages=warning",
+            // Rows are found by their keys, whatever the values; a statement with an array would be planned each time.
+            "-c plan_cache_mode=force_generic_plan",
+        ];
+        config.options(options.join(" ")).application_name(name).connect_timeout(STATEMENT_LIMIT);
         let pool = Pool::builder(Manager::new(config, NoTls))
             .max_size(settings.workers + CONNECTIONS_BESIDE_WORKERS)
             .runtime(Runtime::Tokio1)

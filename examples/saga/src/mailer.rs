@@ -6,16 +6,20 @@
 
 mod mailbox;
 
+use std::collections::HashSet;
+
 use anyhow::Result;
 use axum::Router;
+use futures_util::future::join_all;
 use tracing::info;
 use uuid::Uuid;
 
 use crate::events::{MAIL_REFUSED, MAIL_SENT, ORDER_CANCELLED, ORDER_CONFIRMED, Order, SEND_MAIL, Style};
 use crate::http::{serve, stop_on_signal};
-use crate::messaging::{Event, Parked, Process, Producer, Subscription, consume};
+use crate::messaging::{Event, Parked, Process, Producer, Subscription, consume, process_span};
 use crate::settings::{Settings, variable};
 use crate::telemetry;
+use crate::traced::Traced as _;
 use mailbox::{Delivery, Mailbox};
 
 const SUBSCRIPTION: Subscription =
@@ -72,6 +76,16 @@ impl Process for Mailer {
         }
         info!("{} of {} processed", event.kind.name, event.key);
         Ok(())
+    }
+
+    /// Side by side, so that one request to the broker carries all answers; unless an order has two, which keep their order.
+    async fn process_together(&self, group: &str, events: &[&Event]) -> Result<bool> {
+        if events.iter().map(|event| &event.key).collect::<HashSet<_>>().len() < events.len() {
+            return Ok(false);
+        }
+        let mails: Vec<_> = events.iter().map(|event| self.process(event).traced(process_span(group, event))).collect();
+        // Each to its end: none is still being written when a failure has all of them done again.
+        join_all(mails).await.into_iter().collect::<Result<()>>().map(|()| true)
     }
 
     async fn park(&self, parked: &Parked) -> Result<()> {

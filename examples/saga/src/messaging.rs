@@ -39,7 +39,7 @@ use worker::{Task, Worker};
 pub use event::{Event, EventKind, Parked};
 pub use producer::Producer;
 pub use projection::{POSITIONS_TABLE, Projection, rewind};
-pub use spans::{LINKS_MAX, batch_span};
+pub use spans::{LINKS_MAX, batch_span, process_span};
 pub use transactional::{InTransaction, React};
 
 /// Records that wait for one worker. More stay in the broker.
@@ -62,8 +62,8 @@ pub trait Process: Send + Sync + 'static {
     /// Acts upon one event, durably; called again with the same event after an error, and after a crash.
     fn process(&self, event: &Event) -> impl Future<Output = Result<()>> + Send;
 
-    /// Acts upon several events at once: all of them, durably, or none. `false` when this cannot be done; then each is
-    /// processed by itself, as after an error.
+    /// Acts upon several events at once, durably. `false` when this cannot be done; then each is processed by itself, as
+    /// after an error.
     fn process_together(&self, group: &str, events: &[&Event]) -> impl Future<Output = Result<bool>> + Send {
         let _ = (group, events);
         async { Ok(false) }

@@ -3,12 +3,14 @@
 
 use anyhow::Result;
 use deadpool_postgres::Transaction;
+use pillion_outbox::outbox::{INSERT, insert_prepared};
 use serde::Serialize;
 use tracing::info_span;
 use uuid::Uuid;
 
 use crate::database::traced_statement;
 use crate::messaging::EventKind;
+use crate::trace_context;
 use crate::traced::Traced as _;
 
 /// Writes one event; answers its id. The producer span around it travels in the row, so that whoever processes the
@@ -36,7 +38,10 @@ pub async fn publish(
         messaging.kafka.message.key = %key,
         event.type = kind.name,
     );
-    // It takes the trace context from the current span.
-    let insert = async { pillion_outbox::outbox::insert(transaction, event).await };
+    let insert = async {
+        // Left to itself the event takes the current span as W3C has it; here `OTEL_PROPAGATORS` has a say.
+        let event = event.trace_context(trace_context::as_properties());
+        anyhow::Ok(insert_prepared(transaction, &transaction.prepare_cached(INSERT).await?, event).await?)
+    };
     traced_statement("INSERT INTO outbox", insert).traced(span).await
 }

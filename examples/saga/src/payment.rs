@@ -56,6 +56,8 @@ struct Payments {
 }
 
 impl React for Payments {
+    const KEYS_ARE_INDEPENDENT: bool = true;
+
     async fn react(&self, transaction: &Transaction<'_>, event: &Event) -> Result<()> {
         let order: Order = event.payload()?;
         let is_choreographed = order.style == Style::Choreographed;

@@ -17,14 +17,14 @@ pub struct Settings {
     pub bootstrap_servers: String,
     /// `HTTP_LISTEN`: `host:port`; port 0 takes a free one.
     pub http_listen: String,
-    /// `WORKERS`: how many events a service works on at a time, from 1 to 64.
+    /// `WORKERS`: how many transactions a service has open for events, from 1 to 64.
     pub workers: usize,
     /// `--migrate`: create the tables, then exit. For deployments where a publication must name them first.
     pub migrate_only: bool,
 }
 
-/// A little more than the cores of a small machine: a worker waits for its database most of the time.
-const WORKERS_DEFAULT: usize = 4;
+/// One works while the other waits for its commit; with more, each transaction has fewer events to share its cost.
+const WORKERS_DEFAULT: usize = 2;
 
 /// Each worker holds a connection to the database.
 const WORKERS_MAX: usize = 64;

@@ -5,11 +5,11 @@
 //! logs by OTLP ([`logs`]) are for whoever asks for them. Without an endpoint nothing is exported, but traces still have
 //! ids and still travel with the events.
 
+mod drops;
 mod logs;
 mod measures;
 
 use std::io::IsTerminal as _;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
@@ -18,10 +18,9 @@ use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_appender_tracing::layer::OpenTelemetryTracingBridge;
 use opentelemetry_otlp::{Protocol, SpanExporter, WithExportConfig as _};
 use opentelemetry_sdk::Resource;
-use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::logs::SdkLoggerProvider;
 use opentelemetry_sdk::metrics::SdkMeterProvider;
-use opentelemetry_sdk::trace::{SdkTracerProvider, SpanData};
+use opentelemetry_sdk::trace::SdkTracerProvider;
 use tokio::runtime::{Builder, Runtime};
 use tracing::warn;
 use tracing_subscriber::filter::{EnvFilter, LevelFilter, Targets};
@@ -33,6 +32,9 @@ use measures::Measures;
 
 /// The log filter unless RUST_LOG gives one. What librdkafka logs by itself reaches the consumer as an error, too.
 const LOG_DEFAULT: &str = "info,librdkafka=off,rdkafka::client=off";
+
+/// Spans that may wait for the collector: a second's worth at full speed. The specification's 2,048 are one hiccup's.
+const QUEUE_DEFAULT: usize = 8192;
 
 /// How long a stopping service waits for a collector that does not answer.
 const FLUSH_LIMIT: Duration = Duration::from_millis(700);
@@ -93,7 +95,8 @@ fn start(name: &'static str) -> Result<Providers> {
             false => SpanExporter::builder().with_tonic().with_endpoint(endpoint).build(),
         };
         let exporter = exporter.context("spans cannot be exported: check the OTEL_EXPORTER_OTLP_* variables")?;
-        provider = provider.with_batch_exporter(CountsDrops { exporter, dropped: AtomicUsize::new(0) });
+        let queue_max = variable("OTEL_BSP_MAX_QUEUE_SIZE").parse().unwrap_or(QUEUE_DEFAULT);
+        provider = provider.with_span_processor(drops::counted(exporter, queue_max));
     }
     let provider = provider.build();
 
@@ -117,6 +120,9 @@ fn start(name: &'static str) -> Result<Providers> {
         .with_filter(EnvFilter::builder().parse(std::env::var("RUST_LOG").unwrap_or_else(|_| LOG_DEFAULT.into()))?);
     let measures = metrics.as_ref().map(Measures::new);
     tracing_subscriber::registry().with(spans).with(logs).with(bridge).with(measures).try_init()?;
+    for name in crate::trace_context::unknown_propagators() {
+        warn!("OTEL_PROPAGATORS names '{name}', which is not built in: use tracecontext, baggage, b3, b3multi or none");
+    }
     Ok(Providers { spans: provider, metrics, logs: records })
 }
 
@@ -168,47 +174,6 @@ fn resource(name: &'static str) -> Resource {
     match resource.get(&Key::from_static_str("service.name")) {
         Some(given) if !given.as_str().starts_with("unknown_service") => resource,
         _ => Resource::builder().with_service_name(name).build(),
-    }
-}
-
-/// Says once that the collector does not take spans, and how many that were when it is back or the service ends.
-#[derive(Debug)]
-struct CountsDrops {
-    exporter: SpanExporter,
-    dropped: AtomicUsize,
-}
-
-impl CountsDrops {
-    fn tell(&self) {
-        let spans = self.dropped.swap(0, Ordering::Relaxed);
-        if spans > 0 {
-            warn!("{spans} spans were lost while the collector was away");
-        }
-    }
-}
-
-impl opentelemetry_sdk::trace::SpanExporter for CountsDrops {
-    async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
-        let spans = batch.len();
-        let outcome = self.exporter.export(batch).await;
-        match &outcome {
-            Ok(()) => self.tell(),
-            Err(error) => {
-                if self.dropped.fetch_add(spans, Ordering::Relaxed) == 0 {
-                    warn!("spans are being dropped, the collector does not take them: {error}");
-                }
-            }
-        }
-        outcome
-    }
-
-    fn shutdown_with_timeout(&self, timeout: Duration) -> OTelSdkResult {
-        self.tell();
-        self.exporter.shutdown_with_timeout(timeout)
-    }
-
-    fn set_resource(&mut self, resource: &Resource) {
-        self.exporter.set_resource(resource);
     }
 }
 

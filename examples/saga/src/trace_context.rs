@@ -1,9 +1,10 @@
 //! Carrying a trace across HTTP and Kafka headers, as W3C Trace Context and Baggage; callers that still send Zipkin's B3
-//! headers are understood, too. Into outbox rows it is carried by `pillion_outbox`.
+//! headers are understood, too. `OTEL_PROPAGATORS` chooses otherwise.
 //!
 //! Invariant: what arrives malformed starts a new trace instead of joining a wrong one.
 
 mod b3;
+mod formats;
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -13,10 +14,9 @@ use opentelemetry::trace::TraceContextExt as _;
 use opentelemetry::{Context, TraceId};
 use opentelemetry_sdk::propagation::{BaggagePropagator, TraceContextPropagator};
 
-/// The headers that carry a trace, in the order in which they are written.
-const FIELDS: [&str; 3] = ["traceparent", "tracestate", "baggage"];
+use formats::{CHOSEN, DEFAULT, Formats};
 
-/// Reads and writes them.
+/// Reads and writes W3C's headers.
 static PROPAGATOR: LazyLock<TextMapCompositePropagator> = LazyLock::new(|| {
     TextMapCompositePropagator::new(vec![Box::new(TraceContextPropagator::new()), Box::new(BaggagePropagator::new())])
 });
@@ -24,23 +24,23 @@ static PROPAGATOR: LazyLock<TextMapCompositePropagator> = LazyLock::new(|| {
 /// The context that headers carry. Of several headers with one name the last counts; without a valid `traceparent`, or
 /// B3's headers in its place, the context holds no span, and what is started under it begins a new trace.
 pub fn remote<'a>(headers: impl IntoIterator<Item = (&'a str, &'a str)>) -> Context {
-    let mut carrier: HashMap<String, String> = headers
-        .into_iter()
-        .map(|(name, value)| (name.to_ascii_lowercase(), value.to_owned()))
-        .filter(|(name, _)| FIELDS.contains(&name.as_str()) || b3::FIELDS.contains(&name.as_str()))
-        .collect();
-    if !carrier.get("traceparent").is_some_and(|value| is_well_formed(value)) {
-        match b3::as_traceparent(|name| carrier.get(name).map(String::as_str)) {
-            Some(traceparent) => carrier.insert("traceparent".to_owned(), traceparent),
-            None => carrier.remove("traceparent"),
-        };
-    }
-    PROPAGATOR.extract_with_context(&Context::new(), &carrier)
+    extract(&CHOSEN, headers)
 }
 
 /// The current span's context as headers: `traceparent` first. None outside of any span; an empty one is never sent.
 pub fn current_fields() -> Vec<(&'static str, String)> {
-    fields(&Context::current())
+    fields(&CHOSEN, &Context::current())
+}
+
+/// The same for an outbox row's `tracingspancontext`: Java's `Properties`, a line each.
+pub fn as_properties() -> String {
+    let lines = current_fields().into_iter().map(|(name, value)| format!("{name}={}", value.replace('\\', "\\\\")));
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+/// What `OTEL_PROPAGATORS` names and is not built in.
+pub fn unknown_propagators() -> &'static [String] {
+    &CHOSEN.unknown
 }
 
 /// The trace the current span belongs to; `None` outside of any span.
@@ -52,25 +52,38 @@ pub fn current_trace_id() -> Option<TraceId> {
 
 /// The current span as a text to be kept in a table: [`kept`] reads it. Empty outside of any span.
 pub fn to_keep() -> String {
-    let lines = current_fields().into_iter().map(|(name, value)| format!("{name}: {value}"));
+    let lines = fields(&DEFAULT, &Context::current()).into_iter().map(|(name, value)| format!("{name}: {value}"));
     lines.collect::<Vec<_>>().join("\n")
 }
 
 /// The context that [`to_keep`] wrote.
 pub fn kept(text: &str) -> Context {
-    remote(text.lines().filter_map(|line| line.split_once(": ")))
+    extract(&DEFAULT, text.lines().filter_map(|line| line.split_once(": ")))
 }
 
-fn fields(context: &Context) -> Vec<(&'static str, String)> {
+fn extract<'a>(formats: &Formats, headers: impl IntoIterator<Item = (&'a str, &'a str)>) -> Context {
+    let mut carrier: HashMap<String, String> = headers
+        .into_iter()
+        .map(|(name, value)| (name.to_ascii_lowercase(), value.to_owned()))
+        .filter(|(name, _)| formats.read.contains(&name.as_str()))
+        .collect();
+    if !carrier.get("traceparent").is_some_and(|value| is_well_formed(value)) {
+        match b3::as_traceparent(|name| carrier.get(name).map(String::as_str)) {
+            Some(traceparent) => carrier.insert("traceparent".to_owned(), traceparent),
+            None => carrier.remove("traceparent"),
+        };
+    }
+    PROPAGATOR.extract_with_context(&Context::new(), &carrier)
+}
+
+fn fields(formats: &Formats, context: &Context) -> Vec<(&'static str, String)> {
     let mut carrier = HashMap::new();
     PROPAGATOR.inject_context(context, &mut carrier);
     if !carrier.contains_key("traceparent") {
         return Vec::new();
     }
-    FIELDS
-        .into_iter()
-        .filter_map(|name| Some((name, carrier.remove(name).filter(|value| !value.is_empty())?)))
-        .collect()
+    let mut value = |name| carrier.remove(name).or_else(|| b3::header(name, context.span().span_context()));
+    formats.written.iter().filter_map(|name| Some((*name, value(*name).filter(|value| !value.is_empty())?))).collect()
 }
 
 /// The shape the specification asks for, which the SDK's parser is lax about: `00-<32 hex>-<16 hex>-<2 hex>`, lower

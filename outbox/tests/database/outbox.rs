@@ -112,3 +112,23 @@ async fn an_id_used_before_is_refused_and_nothing_of_the_transaction_stays() -> 
     assert_eq!(count(&client, "outbox").await?, 0, "the commit of a failed transaction is a rollback");
     Ok(())
 }
+
+#[tokio::test]
+async fn a_prepared_statement_writes_the_same_rows() -> Result<()> {
+    let (_server, mut client) = database().await?;
+    let empty = || Event::new("order", 42, "OrderPaid").trace_context("traceparent=1");
+    for (column, full) in [("jsonb", empty().json(&json!([1]))?), ("bytea", empty().bytes([0, 255]))] {
+        client
+            .batch_execute(&format!("TRUNCATE outbox; ALTER TABLE outbox ALTER payload TYPE {column} USING NULL"))
+            .await?;
+        let transaction = client.transaction().await?;
+        let statement = transaction.prepare(outbox::INSERT).await?;
+        for event in [empty(), full] {
+            outbox::insert(&transaction, event.clone().id(Uuid::now_v7())).await?;
+            outbox::insert_prepared(&transaction, &statement, event).await?;
+        }
+        let pairs = "SELECT FROM outbox GROUP BY aggregatetype, aggregateid, type, payload, tracingspancontext HAVING count(*) = 2";
+        assert_eq!(transaction.query(pairs, &[]).await?.len(), 2, "{column}");
+    }
+    Ok(())
+}

@@ -21,6 +21,7 @@ const SLEEPING_TESTS: &[(&str, &str)] = &[
     ("cdc/src/connector/tests/exactly_once.rs", "its clock is paused, too"),
     ("tests/chaos/fault.rs", "how long a thing goes wrong is part of what goes wrong"),
     ("tests/chaos/story.rs", "how long a thing goes wrong is part of what goes wrong"),
+    ("tests/examples/saga_load.rs", "a measurement: spans that have not come after an exporter's delay count as lost"),
     ("tests/tests/crashes/production.rs", "Postgres' time-out is to pass, and a broker is to be away for a while"),
     ("tests/tests/crashes/sources.rs", "a transaction is to take longer than the connector leaves one whole"),
 ];

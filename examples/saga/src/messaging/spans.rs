@@ -10,7 +10,7 @@ use super::Event;
 pub const LINKS_MAX: usize = 128;
 
 /// The span of one event worked on alone: a child of the span that created the event, and linked to it.
-pub(super) fn process_span(group: &str, event: &Event) -> Span {
+pub fn process_span(group: &str, event: &Event) -> Span {
     let topic = event.kind.topic();
     let span = info_span!(
         "process",

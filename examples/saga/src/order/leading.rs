@@ -19,6 +19,8 @@ pub(super) struct Leader {
 }
 
 impl React for Leader {
+    const KEYS_ARE_INDEPENDENT: bool = true;
+
     async fn react(&self, transaction: &Transaction<'_>, event: &Event) -> Result<()> {
         let answer: Order = event.payload()?;
         let input = Input::Answer(event.kind, answer.reason.as_deref());

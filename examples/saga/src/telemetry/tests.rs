@@ -56,3 +56,28 @@ fn metrics_and_logs_are_sent_only_when_asked_for() {
         assert!(!is_asked_for_with(&[own, ("OTEL_SDK_DISABLED", "true")]));
     }
 }
+
+#[test]
+fn every_span_is_counted_that_a_collector_without_an_answer_costs() {
+    use opentelemetry::trace::Tracer as _;
+    use opentelemetry_sdk::{error::OTelSdkResult, trace};
+
+    #[derive(Debug)]
+    struct Silent;
+    impl trace::SpanExporter for Silent {
+        async fn export(&self, _batch: Vec<trace::SpanData>) -> OTelSdkResult {
+            std::future::pending().await
+        }
+    }
+    let provider = SdkTracerProvider::builder().with_span_processor(drops::counted(Silent, 10)).build();
+    (0..100).for_each(|_| drop(provider.tracer("test").start("span")));
+    let (said, log) = std::io::pipe().unwrap();
+    tracing::subscriber::with_default(
+        tracing_subscriber::fmt().with_writer(std::sync::Mutex::new(log)).finish(),
+        || {
+            provider.shutdown_with_timeout(FLUSH_LIMIT).unwrap_err();
+        },
+    );
+    let said = std::io::read_to_string(said).unwrap();
+    assert!(said.contains("100 spans were lost"), "{said}");
+}

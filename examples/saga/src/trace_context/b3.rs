@@ -1,6 +1,7 @@
-//! Zipkin's B3 headers, read only: `b3: {trace id}-{span id}[-{sampled}[-{parent}]]`, or one `x-b3-…` header for each.
+//! Zipkin's B3 headers: `b3: {trace id}-{span id}[-{sampled}[-{parent}]]`, or one `x-b3-…` header for each.
 //! Trace ids of 64 bits are filled up with zeroes. `b3: 0` and `x-b3-sampled: 0` alone ask that nothing be recorded.
 
+use opentelemetry::trace::SpanContext;
 use opentelemetry_sdk::trace::{IdGenerator as _, RandomIdGenerator};
 
 /// All headers, in lower case.
@@ -26,6 +27,18 @@ pub(super) fn as_traceparent<'a>(header: impl Fn(&str) -> Option<&'a str>) -> Op
     let sampled = if header("x-b3-flags") == Some("1") { Some("d") } else { header("x-b3-sampled") };
     let [trace_id, span_id] = ids;
     traceparent(trace_id?, span_id?, sampled)
+}
+
+/// What a span has in the header of this name, if that is one of B3's.
+pub(super) fn header(name: &str, span: &SpanContext) -> Option<String> {
+    let (trace_id, span_id, sampled) = (span.trace_id(), span.span_id(), u8::from(span.is_sampled()));
+    match name {
+        "b3" => Some(format!("{trace_id}-{span_id}-{sampled}")),
+        "x-b3-traceid" => Some(trace_id.to_string()),
+        "x-b3-spanid" => Some(span_id.to_string()),
+        "x-b3-sampled" => Some(sampled.to_string()),
+        _ => None,
+    }
 }
 
 fn is_no(sampled: Option<&str>) -> bool {

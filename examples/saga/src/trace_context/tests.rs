@@ -43,11 +43,11 @@ fn last_header_of_a_name_counts() {
 #[test]
 fn what_came_in_goes_out_and_no_empty_tracestate() {
     let plain = remote([("traceparent", TRACEPARENT)]);
-    assert_eq!(fields(&plain), [("traceparent", TRACEPARENT.to_owned())]);
+    assert_eq!(fields(&DEFAULT, &plain), [("traceparent", TRACEPARENT.to_owned())]);
 
     let full = remote([("baggage", "tenant=acme"), ("tracestate", r"vendor=a\b"), ("traceparent", TRACEPARENT)]);
     assert_eq!(
-        fields(&full),
+        fields(&DEFAULT, &full),
         [
             ("traceparent", TRACEPARENT.to_owned()),
             ("tracestate", r"vendor=a\b".to_owned()),
@@ -58,7 +58,7 @@ fn what_came_in_goes_out_and_no_empty_tracestate() {
 
 #[test]
 fn no_span_makes_no_headers() {
-    assert_eq!(fields(&Context::new()), []);
+    assert_eq!(fields(&DEFAULT, &Context::new()), []);
     assert_eq!(current_fields(), []);
     assert_eq!(to_keep(), "");
     assert!(!kept("").span().span_context().is_valid());
@@ -68,14 +68,14 @@ fn no_span_makes_no_headers() {
 #[test]
 fn a_kept_context_is_read_back() {
     let context = kept(&format!("traceparent: {TRACEPARENT}\nbaggage: tenant=acme"));
-    assert_eq!(fields(&context)[0], ("traceparent", TRACEPARENT.to_owned()));
-    assert_eq!(fields(&context)[1], ("baggage", "tenant=acme".to_owned()));
+    assert_eq!(fields(&DEFAULT, &context)[0], ("traceparent", TRACEPARENT.to_owned()));
+    assert_eq!(fields(&DEFAULT, &context)[1], ("baggage", "tenant=acme".to_owned()));
 }
 
 #[test]
 fn zipkins_headers_are_joined_unless_there_is_a_traceparent() {
     let check = |headers: &[(&str, &str)], expected: Option<&str>| {
-        let fields = fields(&remote(headers.iter().copied()));
+        let fields = fields(&DEFAULT, &remote(headers.iter().copied()));
         assert_eq!(fields.first().map(|(_, value)| value.as_str()), expected, "{headers:?}");
     };
     let trace = "0af7651916cd43dd8448eb211c80319c";
@@ -101,7 +101,7 @@ fn zipkins_refusal_without_ids_is_a_trace_that_nobody_records() {
         let context = remote([refusal, ("baggage", "tenant=acme")]);
         let span = context.span().span_context().clone();
         assert!(span.is_valid() && !span.is_sampled(), "{refusal:?}");
-        assert_eq!(fields(&context).last(), Some(&("baggage", "tenant=acme".to_owned())));
+        assert_eq!(fields(&DEFAULT, &context).last(), Some(&("baggage", "tenant=acme".to_owned())));
     }
     for no_refusal in [&[("x-b3-sampled", "1")][..], &[("x-b3-sampled", "0"), ("x-b3-flags", "1")]] {
         let context = remote(no_refusal.iter().copied());
@@ -114,5 +114,27 @@ fn zipkins_refusal_without_ids_is_a_trace_that_nobody_records() {
 #[test]
 fn bad_tracestate_does_not_spoil_the_traceparent() {
     let context = remote([("traceparent", TRACEPARENT), ("tracestate", "no equals sign")]);
-    assert_eq!(fields(&context), [("traceparent", TRACEPARENT.to_owned())]);
+    assert_eq!(fields(&DEFAULT, &context), [("traceparent", TRACEPARENT.to_owned())]);
+}
+
+#[test]
+fn only_the_propagators_that_are_named_are_read_and_written() {
+    let headers = [("traceparent", TRACEPARENT), ("baggage", "tenant=7")];
+    let context = extract(&DEFAULT, headers);
+    for (list, expected) in [
+        ("", &["traceparent", "baggage"][..]),
+        ("xray", &["traceparent", "baggage"]),
+        ("tracecontext", &["traceparent"]),
+        ("B3, baggage", &["baggage", "b3"]),
+        ("b3multi,xray", &["x-b3-traceid", "x-b3-spanid", "x-b3-sampled"]),
+        ("none", &[]),
+    ] {
+        let formats = Formats::named(list);
+        let written = fields(&formats, &context);
+        assert_eq!(written.iter().map(|(name, _)| *name).collect::<Vec<_>>(), expected, "{list}");
+        let read_back = extract(&formats, written.iter().map(|(name, value)| (*name, value.as_str())));
+        assert_eq!(read_back.span().span_context() == context.span().span_context(), list != "none", "{list}");
+        assert_eq!(extract(&formats, headers).has_active_span(), expected.contains(&"traceparent"), "{list}");
+        assert_eq!(formats.unknown == ["xray"], list.contains("xray"));
+    }
 }
