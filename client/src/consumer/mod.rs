@@ -269,7 +269,7 @@ impl Consumer {
             Some(Side::Connected { node, failed }) => {
                 self.connecting.remove(&node);
                 if failed {
-                    tracing::debug!(broker = node, "connection will be tried again");
+                    tracing::trace!(broker = node, "connection will be tried again");
                 }
             }
             Some(Side::Found { asked, found }) => {
