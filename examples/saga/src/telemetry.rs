@@ -21,7 +21,7 @@ use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::logs::SdkLoggerProvider;
 use opentelemetry_sdk::metrics::SdkMeterProvider;
 use opentelemetry_sdk::trace::SdkTracerProvider;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Builder;
 use tracing::warn;
 use tracing_subscriber::filter::{EnvFilter, LevelFilter, Targets};
 use tracing_subscriber::layer::{Layer as _, SubscriberExt as _};
@@ -56,7 +56,8 @@ pub fn run(name: &'static str, service: impl Future<Output = Result<()>>) -> Res
         let _entered = exporter_runtime.enter();
         start(name)?
     };
-    let outcome = Runtime::new()?.block_on(service);
+    // One thread: a service mostly waits for its database, and handing work from core to core costs more than the work.
+    let outcome = Builder::new_current_thread().enable_all().build()?.block_on(service);
     let beside = [
         std::thread::spawn(move || drop(metrics.map(|metrics| metrics.shutdown()))),
         std::thread::spawn(move || drop(logs.map(|logs| logs.shutdown_with_timeout(FLUSH_LIMIT)))),

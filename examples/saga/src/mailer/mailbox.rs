@@ -3,11 +3,11 @@
 //! Invariant: a mail has an idempotency key, and one that was sent before is not sent again. Real providers take such a
 //! key as a header of the request.
 
-use std::io::ErrorKind;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use anyhow::{Context as _, Result};
-use tokio::fs;
+use tokio::task::spawn_blocking;
 use tracing::info;
 
 use crate::events::Order;
@@ -33,7 +33,7 @@ impl Mailbox {
         if directory.is_empty() {
             return Ok(Mailbox { directory: None });
         }
-        fs::create_dir_all(directory).await.with_context(|| format!("MAIL_DIRECTORY={directory}"))?;
+        tokio::fs::create_dir_all(directory).await.with_context(|| format!("MAIL_DIRECTORY={directory}"))?;
         Ok(Mailbox { directory: Some(directory.into()) })
     }
 
@@ -51,17 +51,22 @@ impl Mailbox {
             return Ok(Delivery::Sent);
         };
         let path = directory.join(format!("{order_id}-{outcome}.txt"));
-        let is_sent = fs::try_exists(&path).await.with_context(|| format!("cannot look for {}", path.display()))?;
-        if !is_sent {
-            // Whole or not at all, and the same whoever writes it.
-            let draft = path.with_extension("draft");
-            fs::write(&draft, text).await.with_context(|| format!("cannot write {}", draft.display()))?;
-            match fs::rename(&draft, &path).await {
-                // Another instance was quicker with the same.
-                Err(error) if error.kind() == ErrorKind::NotFound => (),
-                renamed => renamed.with_context(|| format!("cannot write {}", path.display()))?,
-            }
-        }
+        let failed = format!("cannot write {}", path.display());
+        spawn_blocking(move || write_once(&path, &text)).await?.context(failed)?;
         Ok(Delivery::Sent)
+    }
+}
+
+/// Whole or not at all, and the same whoever writes it.
+fn write_once(path: &Path, text: &str) -> io::Result<()> {
+    if fs::exists(path)? {
+        return Ok(());
+    }
+    let draft = path.with_extension("draft");
+    fs::write(&draft, text)?;
+    match fs::rename(&draft, path) {
+        // Another instance was quicker with the same.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        renamed => renamed,
     }
 }

@@ -5,7 +5,7 @@
 //! never end. Invariant: dropping a [`Client`] takes no longer than [`CLOSE_LIMIT`].
 
 use std::ops::Deref;
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
@@ -16,11 +16,21 @@ use tracing::warn;
 const CLOSE_LIMIT: Duration = Duration::from_secs(2);
 
 /// A consumer that is closed on a thread of its own.
-pub(super) struct Client(Option<StreamConsumer>);
+pub(super) struct Client(Option<Arc<StreamConsumer>>);
+
+impl Client {
+    /// For a call that blocks, on another thread.
+    pub(super) fn shared(&self) -> &Arc<StreamConsumer> {
+        match &self.0 {
+            Some(consumer) => consumer,
+            None => unreachable!("it is taken only when this is dropped"),
+        }
+    }
+}
 
 impl From<StreamConsumer> for Client {
     fn from(consumer: StreamConsumer) -> Client {
-        Client(Some(consumer))
+        Client(Some(Arc::new(consumer)))
     }
 }
 
@@ -28,10 +38,7 @@ impl Deref for Client {
     type Target = StreamConsumer;
 
     fn deref(&self) -> &StreamConsumer {
-        match &self.0 {
-            Some(consumer) => consumer,
-            None => unreachable!("it is taken only when this is dropped"),
-        }
+        self.shared()
     }
 }
 

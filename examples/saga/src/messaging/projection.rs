@@ -15,7 +15,7 @@ use rdkafka::consumer::{Consumer as _, StreamConsumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::Message;
 use rdkafka::{Offset, TopicPartitionList};
-use tokio::task::block_in_place;
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::instrument::WithSubscriber as _;
@@ -170,12 +170,13 @@ impl Projection<'_> {
     /// From the positions in the database until the end, if there is one, or until somebody else has moved them.
     async fn read_on(
         &self,
-        consumer: &StreamConsumer,
+        consumer: &Client,
         topics: &[String],
         end: End,
         build: &impl AsyncFn(&Transaction<'_>, &[Event]) -> Result<()>,
     ) -> Result<Left> {
-        let partitions = partitions(consumer, topics)?;
+        let (asked, named) = (consumer.shared().clone(), topics.to_vec());
+        let partitions = spawn_blocking(move || partitions(&asked, &named)).await??;
         let mut positions = positions::load(self.database, &partitions).await?;
         assign(consumer, &positions)?;
         let mut said = Said::default();
@@ -278,7 +279,8 @@ impl Projection<'_> {
 fn partitions(consumer: &StreamConsumer, topics: &[String]) -> Result<Vec<(String, i32)>> {
     let mut partitions = Vec::new();
     for topic in topics {
-        let metadata = block_in_place(|| consumer.fetch_metadata(Some(topic), METADATA_LIMIT))
+        let metadata = consumer
+            .fetch_metadata(Some(topic), METADATA_LIMIT)
             .with_context(|| format!("the broker does not tell the partitions of {topic}"))?;
         let listed = metadata.topics().iter().flat_map(|topic| topic.partitions());
         let before = partitions.len();
