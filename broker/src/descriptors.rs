@@ -12,8 +12,8 @@ const CONNECTIONS_USUAL: u64 = 2048;
 const FILES_MIN: u64 = 16;
 
 /// Has the kernel make room for a broker's descriptors at once, for 64 KiB. To be called before a second thread is started:
-/// from then on each doubling of that table stops whoever opens a file or accepts a client for a grace period of RCU, some
-/// 20 ms. Where it fails the table grows as usual.
+/// from then on each doubling of that table stops whoever opens a file or accepts a client for a grace period of RCU.
+/// Where it fails the table grows as usual.
 pub fn reserve_descriptors() {
     let limit = getrlimit(Resource::Nofile);
     let _ = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit });
