@@ -41,8 +41,13 @@ impl Broker {
 
     /// Every committed record of a topic, in this form.
     pub(crate) async fn read(&self, topic: &str, format: &str) -> Result<Vec<String>> {
-        let arguments = ["consume", topic, "--exit-at-end", "--read-committed", "--format", format];
-        Ok(self.pillion(&arguments, "").await?.lines().map(str::to_owned).collect())
+        let arguments = ["consume", topic, "--exit-at-end", "--read-committed", "--format", &format!("%p {format}")];
+        let printed = self.pillion(&arguments, "").await?;
+        let records: Option<Vec<_>> = printed.lines().map(|line| line.split_once(' ')).collect();
+        let mut records = records.context("a line without its partition")?;
+        // Partitions come in any order. The sort is stable: a wrong order within one still shows.
+        records.sort_by_key(|(partition, _)| *partition);
+        Ok(records.into_iter().map(|(_, record)| record.to_owned()).collect())
     }
 }
 
