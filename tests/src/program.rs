@@ -115,6 +115,16 @@ impl Program {
         self.log.lock().map(|lines| lines.join("\n")).unwrap_or_default()
     }
 
+    /// The same, once `words` are in it: the log is read beside the first line, and may be behind.
+    ///
+    /// # Errors
+    /// When they do not come.
+    pub async fn log_with(&self, words: &str) -> Result<String> {
+        let found =
+            crate::waiting::wait_for(words, || async { Ok(Some(self.log()).filter(|log| log.contains(words))) });
+        found.await.with_context(|| self.log())
+    }
+
     /// Sends it a signal: SIGSTOP and SIGCONT, to hold it and let it go on.
     ///
     /// # Errors

@@ -68,14 +68,10 @@ fn is_time(text: &str) -> bool {
 }
 
 fn stable_word(word: &str) -> &str {
-    let has_digit = word.bytes().any(|one| one.is_ascii_digit());
-    if word.len() >= 4 && word.bytes().all(|one| one.is_ascii_digit()) {
-        "NUMBER"
-    } else if has_digit && word.len() >= 8 && word.bytes().all(|one| one.is_ascii_hexdigit()) {
-        "ID"
-    } else {
-        word
-    }
+    // One word for both: one checksum in forty happens to be all digits.
+    let is_decimal = word.len() >= 4 && word.bytes().all(|one| one.is_ascii_digit());
+    let is_hexadecimal = word.len() >= 8 && word.bytes().all(|one| one.is_ascii_hexdigit());
+    if is_decimal || is_hexadecimal { "NUMBER" } else { word }
 }
 
 #[test]
@@ -90,7 +86,8 @@ fn what_is_stable_is_held_and_what_is_not_is_let_pass() {
         ("a  b   12", "a b 12", true),
         ("a b 12", "a b 13", false),
         ("34737 bytes at 2026-11-30T08:15:11.951Z", "1234 bytes at 2027-01-01T00:00:00Z", true),
-        ("checksum 0f73eb4a right", "checksum 12345678 right", false),
+        ("checksum 0f73eb4a right", "checksum 12345678 right", true),
+        ("checksum 0f73eb4a right", "checksum missing right", false),
         ("checksum 0f73eb4a right", "checksum 123abc78 right", true),
         ("error: …", "error: whatever", true),
         ("a … c", "a b c", true),

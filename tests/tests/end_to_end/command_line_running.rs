@@ -57,7 +57,8 @@ async fn kafkas_server_properties_start_a_broker() -> Result<()> {
     let mut command = program::command("pillion")?;
     command.arg("broker").arg("--config").arg(&file);
     let mut broker = Program::start("pillion broker", command).await?;
-    ensure!(broker.log().contains("num.io.threads"), "what is left out is named: {}", broker.log());
+    // What is left out is named.
+    broker.log_with("num.io.threads").await?;
     let (_, cluster, _) = pillion(&["status", "--json", "-b", broker.first_line()]).await?;
     let cluster: Value = serde_json::from_str(&cluster)?;
     ensure!(

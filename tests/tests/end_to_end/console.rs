@@ -8,8 +8,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 /// Where the console answers: the log says so.
-fn console(program: &Program) -> Result<String> {
-    let log = program.log();
+async fn console(program: &Program) -> Result<String> {
+    let log = program.log_with("console on http://").await?;
     let address = log.split("console on http://").nth(1).with_context(|| format!("no console in:\n{log}"))?;
     Ok(address.chars().take_while(|character| character.is_ascii_digit() || ".:".contains(*character)).collect())
 }
@@ -32,7 +32,7 @@ async fn a_whole_pillion_is_ready_once_its_connector_streams_and_counts_all_of_i
     command.args(["run", "--auto-init", "--postgres", &postgres.url(), "--listen", "127.0.0.1:0"]);
     command.args(["--set", "ui.listen=127.0.0.1:0", "--set", "log.min.free.bytes=0", "--data-dir"]).arg(data.path());
     let mut pillion = Program::start("pillion run", command).await?;
-    let console = console(&pillion)?;
+    let console = console(&pillion).await?;
     ensure!(get(&console, "/healthz").await?.starts_with("HTTP/1.1 200"));
     wait_for("readiness", || async { Ok(get(&console, "/readyz").await?.starts_with("HTTP/1.1 200").then_some(())) })
         .await?;
@@ -56,7 +56,7 @@ async fn two_on_a_machine_do_not_quarrel_about_a_page_that_nobody_asked_for() ->
         command.args(["broker", "--listen", "127.0.0.1:0", "--data-dir"]).arg(data.path());
         running.push((Program::start("pillion broker", command).await?, data));
     }
-    let (first, second) = (console(&running[0].0)?, console(&running[1].0)?);
+    let (first, second) = (console(&running[0].0).await?, console(&running[1].0).await?);
     ensure!(first != second, "both say {first}");
     for (mut program, _data) in running {
         program.terminate().await?;
@@ -71,7 +71,7 @@ async fn the_outbox_is_ready_while_the_broker_is_away() -> Result<()> {
     command.args(["cdc", "--auto-init", "--postgres", &postgres.url(), "--bootstrap", "127.0.0.1:1"]);
     command.args(["--set", "ui.listen=127.0.0.1:0"]);
     let mut pillion = Program::start_silent("pillion cdc", command)?;
-    let console = wait_for("the console", || async { Ok(console(&pillion).ok()) }).await?;
+    let console = console(&pillion).await?;
     wait_for("the slot without a broker", || async {
         let lacks_broker = get(&console, "/readyz").await?.contains("no connection to its brokers");
         Ok((lacks_broker && get(&console, "/readyz?part=outbox").await?.starts_with("HTTP/1.1 200")).then_some(()))

@@ -230,7 +230,11 @@ async fn the_history_shows_every_order_in_whatever_order_events_come_and_a_repla
     let ended = wait_for("the history to show four orders that have ended", || async {
         let answer = shop.get("storefront", &format!("/customers/{customer}/orders")).await?;
         let orders = answer.body["orders"].as_array().cloned().unwrap_or_default();
-        let ends = |order: &&Value| order["endedAt"].is_string() && order["placedAt"].is_string();
+        // Three topics tell of an order, and any of them may be read last.
+        let ends = |order: &&Value| {
+            ["placedAt", "stock", "payment", "endedAt"].iter().all(|field| order[field].is_string())
+                && (order["state"] != "CANCELLED" || order["payment"] == "REFUNDED")
+        };
         Ok((orders.len() == 4 && orders.iter().all(|order| ends(&order))).then_some(orders))
     });
     for order in ended.await.with_context(|| shop.log())? {

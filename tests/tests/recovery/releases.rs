@@ -22,7 +22,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// All that is in a record.
 const WHOLE: &str = "%p %o %T %k %s %h\\n";
 const TOPICS: [&str; 4] = ["orders", "latest", "payments", "trimmed"];
-/// However old a release is: nothing of it is forgotten for its age.
+/// However old a release is: no record or offset is forgotten for its age. Transactional ids are, after 24 days.
 const AGELESS: [&str; 3] =
     ["offsets.retention.minutes=100000000", "transactional.id.expiration.ms=2147483647", "log.retention.ms=-1"];
 

@@ -77,6 +77,7 @@ impl Moved {
             // The refund follows upon the release, of which is not heard yet.
             PAYMENT_REFUNDED if self.is_choreographed() && self.saga.step(Step::Stock) == StepState::Undoing => {
                 self.set(Step::Stock, StepState::Undone, "");
+                self.set(Step::Payment, StepState::Undoing, "");
                 self.set(Step::Payment, StepState::Undone, "");
                 self.undo_next();
             }
