@@ -8,7 +8,7 @@ mod markers;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use pillion_wire::ErrorCode;
 use tokio::sync::oneshot;
@@ -36,6 +36,8 @@ pub(crate) type HostedShard = Hosted<TransactionShard>;
 pub(crate) struct TransactionCoordinator {
     writer: Arc<MarkerWriter>,
     shards: Arc<Shards<TransactionShard>>,
+    /// Complete once the shards are read and what hangs is aborted.
+    taking_over: Arc<Once>,
 }
 
 impl TransactionCoordinator {
@@ -52,13 +54,15 @@ impl TransactionCoordinator {
         let outside = move |shard: &Arc<HostedShard>, incarnation, effect: Effect| match effect {
             Effect::WriteMarkers(markers) => writing.write(shard, incarnation, markers),
         };
-        Self { writer, shards: Arc::new(Shards::new(limits, Arc::new(outside))) }
+        Self { writer, shards: Arc::new(Shards::new(limits, Arc::new(outside))), taking_over: Arc::new(Once::new()) }
     }
 
     /// As [`Shards::lead`]; then transactions that no shard knows are aborted.
     pub(crate) fn lead(&self, partitions: &[Arc<Partition>]) {
-        self.shards.lead(partitions);
-        self.abort_hanging();
+        self.taking_over.call_once(|| {
+            self.shards.lead(partitions);
+            self.abort_hanging();
+        });
     }
 
     /// Whether the topic has been taken over.
@@ -70,8 +74,10 @@ impl TransactionCoordinator {
     ///
     /// # Errors
     /// NOT_COORDINATOR while there is no topic: a client then looks for the coordinator, which makes it.
+    /// COORDINATOR_LOAD_IN_PROGRESS until what hangs is aborted: a new transaction would commit it along with its own.
     pub(crate) fn shard(&self, transactional_id: &str) -> Result<&Arc<HostedShard>, ErrorCode> {
-        self.shards.of(transactional_id)
+        let shard = self.shards.of(transactional_id)?;
+        if self.taking_over.is_completed() { Ok(shard) } else { Err(ErrorCode::CoordinatorLoadInProgress) }
     }
 
     /// Adds partitions to the transaction of a producer whose transactions have an epoch each; they are durably in it

@@ -3,7 +3,7 @@
 //! No marker would ever come, and readers of committed records would stand before them for good. With synced logs there are
 //! none (invariant 14); a power cut under `log.durability=async` leaves them, and Kafka's directory may bring some along.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::TransactionCoordinator;
@@ -41,7 +41,7 @@ impl TransactionCoordinator {
     pub(super) fn abort_hanging(&self) {
         // Before the shards are asked: they know of a transaction before a partition does.
         let open = Open::all(&self.writer.topics);
-        let mut known = BTreeSet::new();
+        let mut known = BTreeMap::new();
         for shard in self.shards() {
             if shard.ask(|core, _| known.extend(core.awaiting_markers())).is_err() {
                 return;
@@ -49,7 +49,9 @@ impl TransactionCoordinator {
         }
         for one in open {
             let (topic, partition) = (one.partition.topic(), one.partition.index());
-            let is_known = known.contains(&(one.producer.id, (Arc::clone(topic), partition)));
+            // The marker of an earlier transaction would be turned away for its epoch.
+            let epoch = known.get(&(one.producer.id, (Arc::clone(topic), partition)));
+            let is_known = epoch.is_some_and(|epoch| *epoch >= one.producer.epoch);
             // Looked at behind the shards: one that they have ended meanwhile has its marker by now.
             if !is_known && Open::of(&one.partition).any(|now| now.first_offset == one.first_offset) {
                 let Open { producer, first_offset, .. } = one;

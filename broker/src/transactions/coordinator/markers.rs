@@ -61,16 +61,8 @@ impl MarkerWriter {
         if partitions.is_empty() {
             return writing.tell(Vec::new());
         }
-        let end = |partition: &Arc<Partition>, coordinator_epoch| {
-            let marker = EndTransactionMarker { commit, coordinator_epoch };
-            partition.end_transaction(producer.id, producer.epoch, marker, is_epoch_bumped)
-        };
         for partition in partitions {
-            let written = match end(&partition, self.coordinator_epoch) {
-                // An administrator's tool chose that epoch: there is no other coordinator than this one.
-                Err(AppendError::Marker(MarkerError::CoordinatorFenced { current, .. })) => end(&partition, current),
-                written => written,
-            };
+            let written = self.append(&partition, producer, commit, is_epoch_bumped);
             let (writing, of) = (Arc::clone(&writing), Arc::clone(&partition));
             let done = move |result| writing.one_done(&of, result);
             match written {
@@ -91,10 +83,29 @@ impl MarkerWriter {
         partition: &Arc<Partition>,
         producer: ProducerIdentity,
     ) -> Result<(), AppendError> {
-        let marker = EndTransactionMarker { commit: false, coordinator_epoch: self.coordinator_epoch };
-        let next_offset = partition.end_transaction(producer.id, producer.epoch.saturating_add(1), marker, true)?;
+        let fencing = ProducerIdentity { epoch: producer.epoch.saturating_add(1), ..producer };
+        let next_offset = self.append(partition, fencing, false, true)?;
         self.when_durable(partition, next_offset, (producer.id, false), drop);
         Ok(())
+    }
+
+    /// As [`Partition::end_transaction`].
+    fn append(
+        &self,
+        partition: &Arc<Partition>,
+        producer: ProducerIdentity,
+        commit: bool,
+        is_epoch_bumped: bool,
+    ) -> Result<i64, AppendError> {
+        let end = |coordinator_epoch| {
+            let marker = EndTransactionMarker { commit, coordinator_epoch };
+            partition.end_transaction(producer.id, producer.epoch, marker, is_epoch_bumped)
+        };
+        match end(self.coordinator_epoch) {
+            // An administrator's tool chose that epoch: there is no other coordinator than this one.
+            Err(AppendError::Marker(MarkerError::CoordinatorFenced { current, .. })) => end(current),
+            written => written,
+        }
     }
 
     /// Once a marker is durable, or cannot be: tells the groups where it concerns them, then `done`.

@@ -43,11 +43,13 @@ impl TransactionShard {
         listed.collect()
     }
 
-    /// Each partition that is to get a marker, with its producer's id.
-    pub(crate) fn awaiting_markers(&self) -> impl Iterator<Item = (i64, TopicPartition)> {
-        self.transactions
-            .values()
-            .flat_map(|one| one.partitions.keys().map(|partition| (one.producer_id, partition.clone())))
+    /// Each partition that is to get a marker, with its producer's id; and the highest epoch that its records can have.
+    pub(crate) fn awaiting_markers(&self) -> impl Iterator<Item = ((i64, TopicPartition), i16)> {
+        self.transactions.values().flat_map(|one| {
+            let is_bumped = one.bumps_epochs() && one.state != TransactionState::Ongoing;
+            let epoch = one.producer().epoch - i16::from(is_bumped);
+            one.partitions.keys().map(move |partition| ((one.producer_id, partition.clone()), epoch))
+        })
     }
 
     /// Whether what is known of an id, or of all, may not be durable yet.

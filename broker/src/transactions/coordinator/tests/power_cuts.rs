@@ -134,3 +134,19 @@ async fn a_start_aborts_the_open_transactions_that_the_coordinator_does_not_know
     assert_eq!([node.committed(0), node.committed(1)], [vec![1], vec![]]);
     node.end();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_start_aborts_a_later_transaction_of_a_producer_whose_earlier_one_is_all_the_coordinator_knows() {
+    let disk = SimulatedDisk::new();
+    let node = Node::start(&disk, 0).await;
+    let producer = node.init().await;
+    node.add(producer, Protocol::EpochBump, [0]).await.expect("adds");
+    let later = batch(ProducerIdentity { epoch: producer.epoch + 3, ..producer }, 0, 2);
+    node.orders[0].append(&later, BatchHeader::parse(&later).expect("parses")).expect("appends");
+    node.end();
+
+    let node = Node::start(&disk, 1).await;
+    node.until_stable("nothing hangs").await;
+    assert_eq!((node.offsets()[0].log_end_offset, node.committed(0)), (2, vec![]));
+    node.end();
+}
