@@ -30,7 +30,7 @@ x-probe: &probe
 
 # Each service that keeps something has a database server of its own.
 x-database: &database
-  image: postgres:17
+  image: postgres:17.10
   command: [postgres, -c, wal_level=logical] # what an outbox connector needs, and not the default
   environment: &database-environment
     POSTGRES_USER: shop

@@ -1,7 +1,7 @@
 //! The broker's own spans: what a produced batch waited for, its write and its sync.
 //!
 //! ```text
-//! append orders   from the produce request until the batch is durable
+//! append orders   from the produce request until the batch is durable and those who waited for it are answered
 //! └ fsync orders  from the write until then; left out with log.durability=async
 //! ```
 //! Off unless asked for (`telemetry.broker.spans`): then one atomic load a batch. `sampled` makes them for batches that
@@ -9,47 +9,52 @@
 //! took longer than `telemetry.broker.slow.ms`. Where all sampled records are of one trace the span is part of it;
 //! otherwise it is a trace of its own, linked to each.
 //!
-//! Invariant: no span is made before its batch's answer has been given, and none for a batch that was refused.
+//! Invariant: no span is made before its batch's producer and waiting consumers have been answered, and none for a
+//! batch that was refused.
 
 mod peek;
 #[cfg(test)]
 mod tests;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, SystemTime};
 
-use bytes::Bytes;
-use opentelemetry::global::BoxedTracer;
-use opentelemetry::trace::{Link, Span as _, SpanContext, SpanKind, Status, TraceContextExt as _, Tracer as _};
-use opentelemetry::{Context, KeyValue};
-use pillion_trace_context::{conventions, telemetry};
+use opentelemetry::trace::SpanKind;
+use opentelemetry::{InstrumentationScope, KeyValue};
+use pillion_trace_context::telemetry::{self, DirectSpan, DirectSpans, DirectTracer, Parent, SpanTemplate};
+use pillion_trace_context::{TraceParent, conventions};
 use pillion_wire::records::BatchHeader;
 
 use crate::config::{BrokerConfig, BrokerSpanMode, Durability};
 use crate::log::Appended;
 use crate::partition::{AppendError, Partition};
 
+static SCOPE: LazyLock<InstrumentationScope> = LazyLock::new(|| conventions::scope("pillion"));
+
 /// Which batches get spans, and what makes them.
 pub(crate) struct BrokerSpans {
     /// A [`BrokerSpanMode`]; off where there is no tracer.
     mode: AtomicU8,
     slow_ms: AtomicU64,
-    has_sync: bool,
     /// `None` where nothing is exported.
-    tracer: Option<Arc<BoxedTracer>>,
+    tracers: Option<Arc<Tracers>>,
+}
+
+struct Tracers {
+    append: DirectTracer,
+    /// `None` with `log.durability=async`.
+    fsync: Option<DirectTracer>,
 }
 
 /// A batch that may get spans, before it is appended.
 pub(crate) struct Begun {
-    tracer: Arc<BoxedTracer>,
-    at: SystemTime,
+    tracers: Arc<Tracers>,
     since: Instant,
     /// Shorter times make no span.
     slower_than: Duration,
-    has_sync: bool,
     /// Of the sampled records, in their order.
-    contexts: Vec<SpanContext>,
+    contexts: Vec<TraceParent>,
     records: i32,
     bytes: usize,
 }
@@ -65,16 +70,14 @@ pub(crate) struct Written {
 impl BrokerSpans {
     /// As the settings say, by the process's tracer.
     pub(crate) fn new(config: &BrokerConfig) -> Self {
-        let tracer = telemetry::decided_tracer().map(|tracer| BoxedTracer::new(Box::new(tracer.clone())));
-        Self::with_tracer(config, tracer)
+        Self::by(config, telemetry::direct_spans())
     }
 
-    fn with_tracer(config: &BrokerConfig, tracer: Option<BoxedTracer>) -> Self {
+    fn by(config: &BrokerConfig, spans: Option<&DirectSpans>) -> Self {
         let spans = Self {
             mode: AtomicU8::new(BrokerSpanMode::Off as u8),
             slow_ms: AtomicU64::new(0),
-            has_sync: config.durability == Durability::Sync,
-            tracer: tracer.map(Arc::new),
+            tracers: spans.map(|spans| Arc::new(Tracers::new(spans, config.durability))),
         };
         spans.apply(config);
         spans
@@ -83,7 +86,7 @@ impl BrokerSpans {
     /// Takes over settings that have been changed.
     pub(crate) fn apply(&self, config: &BrokerConfig) {
         let wanted = config.span_mode;
-        if self.tracer.is_none() && wanted != BrokerSpanMode::Off {
+        if self.tracers.is_none() && wanted != BrokerSpanMode::Off {
             tracing::warn!(
                 "telemetry.broker.spans has no effect: no spans are exported; set OTEL_EXPORTER_OTLP_ENDPOINT"
             );
@@ -94,12 +97,11 @@ impl BrokerSpans {
     }
 
     /// Looks at a batch that is about to be appended; `None` where it gets no spans.
-    pub(crate) fn begin(&self, header: &BatchHeader, batch: &Bytes) -> Option<Begun> {
+    pub(crate) fn begin(&self, header: &BatchHeader, batch: &[u8]) -> Option<Begun> {
         let mode = self.mode.load(Ordering::Relaxed);
         if mode == BrokerSpanMode::Off as u8 {
             return None;
         }
-        let tracer = Arc::clone(self.tracer.as_ref()?);
         let contexts = peek::sampled(header, batch);
         let is_slow_mode = mode == BrokerSpanMode::Slow as u8;
         if !is_slow_mode && contexts.is_empty() {
@@ -107,9 +109,24 @@ impl BrokerSpans {
         }
         let slow = Duration::from_millis(self.slow_ms.load(Ordering::Relaxed));
         let slower_than = if is_slow_mode { slow } else { Duration::ZERO };
-        let (at, since, has_sync) = (SystemTime::now(), Instant::now(), self.has_sync);
+        let tracers = Arc::clone(self.tracers.as_ref()?);
         let (records, bytes) = (header.record_count, batch.len());
-        Some(Begun { tracer, at, since, slower_than, has_sync, contexts, records, bytes })
+        Some(Begun { tracers, since: Instant::now(), slower_than, contexts, records, bytes })
+    }
+}
+
+impl Tracers {
+    fn new(spans: &DirectSpans, durability: Durability) -> Self {
+        let tracer =
+            |name, attributes| spans.tracer(SpanTemplate { scope: &SCOPE, name, kind: SpanKind::Internal, attributes });
+        let attributes = vec![
+            KeyValue::new(conventions::MESSAGING_SYSTEM, conventions::KAFKA),
+            KeyValue::new(conventions::MESSAGING_OPERATION_NAME, conventions::BROKER_APPEND),
+        ];
+        Self {
+            append: tracer(conventions::BROKER_APPEND, attributes),
+            fsync: (durability == Durability::Sync).then(|| tracer(conventions::BROKER_FSYNC, Vec::new())),
+        }
     }
 }
 
@@ -121,12 +138,12 @@ impl Begun {
     }
 
     /// The parent, where there is one trace to be part of.
-    fn parent(&self) -> Context {
-        match self.contexts.first() {
-            Some(first) if self.contexts.iter().all(|context| context.trace_id() == first.trace_id()) => {
-                Context::new().with_remote_span_context(first.clone())
+    fn parent(&self) -> Parent {
+        match self.contexts.as_slice() {
+            [first, rest @ ..] if rest.iter().all(|context| context.trace_id == first.trace_id) => {
+                Parent::Remote(*first)
             }
-            _ => Context::new(),
+            _ => Parent::None,
         }
     }
 }
@@ -135,7 +152,7 @@ impl Written {
     /// Makes the spans once the batch is durable, or never will be.
     pub(crate) fn finish_when_durable(self) {
         let partition = Arc::clone(&self.partition);
-        partition.when_durable(self.appended.next_offset, Box::new(move |result| self.finish(result)));
+        partition.when_answered(self.appended.next_offset, Box::new(move |result| self.finish(result)));
     }
 
     fn finish(self, result: Result<(), AppendError>) {
@@ -144,37 +161,30 @@ impl Written {
         if took_in_all < begun.slower_than {
             return;
         }
-        let (topic, parent) = (partition.topic(), begun.parent());
-        let (written_at, ended_at) = (begun.at + took, begun.at + took_in_all);
-        let name = |operation| conventions::span_name(operation, topic);
-        let links = begun.contexts.into_iter().map(Link::with_context).collect();
-        let builder = begun.tracer.span_builder(name(conventions::BROKER_APPEND));
-        let builder = builder.with_kind(SpanKind::Internal).with_start_time(begun.at).with_links(links);
-        let mut append = begun.tracer.build_with_context(builder, &parent);
-        append.set_attributes([
-            KeyValue::new(conventions::MESSAGING_SYSTEM, conventions::KAFKA),
-            KeyValue::new(conventions::MESSAGING_OPERATION_NAME, conventions::BROKER_APPEND),
-            KeyValue::new(conventions::MESSAGING_DESTINATION_NAME, Arc::clone(topic)),
-            KeyValue::new(conventions::MESSAGING_DESTINATION_PARTITION_ID, partition.index().to_string()),
-            KeyValue::new(conventions::MESSAGING_KAFKA_OFFSET, appended.base_offset),
-            KeyValue::new(conventions::MESSAGING_BATCH_MESSAGE_COUNT, i64::from(begun.records)),
-            KeyValue::new(conventions::PILLION_BATCH_BYTES, i64::try_from(begun.bytes).unwrap_or(i64::MAX)),
-        ]);
-        if begun.has_sync {
-            let within = Context::new().with_remote_span_context(append.span_context().clone());
-            let builder = begun.tracer.span_builder(name(conventions::BROKER_FSYNC)).with_start_time(written_at);
-            let mut sync = begun.tracer.build_with_context(builder, &within);
-            tell(&mut sync, &result);
-            sync.end_with_timestamp(ended_at);
+        let (topic, ended_at) = (partition.topic(), SystemTime::now());
+        let begun_at = ended_at - took_in_all;
+        let Some((mut append, own)) = begun.tracers.append.start_decided(topic, begun.parent(), begun_at) else {
+            return;
+        };
+        append.link(&begun.contexts);
+        append.text(conventions::MESSAGING_DESTINATION_NAME, topic);
+        append.printed(conventions::MESSAGING_DESTINATION_PARTITION_ID, partition.index());
+        append.integer(conventions::MESSAGING_KAFKA_OFFSET, appended.base_offset);
+        append.integer(conventions::MESSAGING_BATCH_MESSAGE_COUNT, i64::from(begun.records));
+        append.integer(conventions::PILLION_BATCH_BYTES, i64::try_from(begun.bytes).unwrap_or(i64::MAX));
+        if let Some(fsync) = &begun.tracers.fsync
+            && let Some((sync, _)) = fsync.start_decided(topic, Parent::Local(own), begun_at + took)
+        {
+            end(sync, &result, ended_at);
         }
-        tell(&mut append, &result);
-        append.end_with_timestamp(ended_at);
+        end(append, &result, ended_at);
     }
 }
 
-fn tell(span: &mut impl opentelemetry::trace::Span, result: &Result<(), AppendError>) {
+fn end(mut span: DirectSpan, result: &Result<(), AppendError>, at: SystemTime) {
     if let Err(error) = result {
-        span.set_attribute(KeyValue::new(conventions::ERROR_TYPE, "sync_failed"));
-        span.set_status(Status::error(error.to_string()));
+        span.text(conventions::ERROR_TYPE, "sync_failed");
+        span.failed(&error.to_string());
     }
+    span.end_at(at);
 }

@@ -18,8 +18,8 @@ const DEFAULT_PORT: u16 = 5432;
 /// Long enough for a name look-up and a slow handshake, short enough to try again.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// A peer that vanished without a word is noticed within about half a minute.
-const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
-const TCP_USER_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
+pub(crate) const TCP_USER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// `postgresql://user:password@host:port/database?…`, or libpq's `key=value` form. One host; `/path` as host is the
 /// folder of a Unix socket. Printing it, `Debug` included, never shows the password.

@@ -51,14 +51,25 @@ def wait_for(what, look):
         time.sleep(0.2)
 
 
+def certificates(directory):
+    """An authority, and one certificate for both ends; answers the variables that name them."""
+    signed = "-CA ca.crt -CAkey ca.key -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
+    for name, more in [("ca", ""), ("own", signed)]:
+        command = f"openssl req -x509 -newkey rsa:2048 -nodes -subj /CN={name} -keyout {name}.key -out {name}.crt {more}"
+        subprocess.run(command.split(), cwd=directory, check=True, capture_output=True)
+    files = {"CERTIFICATE": "ca.crt", "CLIENT_CERTIFICATE": "own.crt", "CLIENT_KEY": "own.key"}
+    return {f"OTEL_EXPORTER_OTLP_{name}": os.path.join(directory, file) for name, file in files.items()}
+
+
 class Backend:
     """Collector and Jaeger."""
 
     def __init__(self, directory):
-        names = ["OTLP_GRPC", "OTLP_HTTP", "JAEGER_OTLP", "JAEGER_HTTP", "JAEGER_GRPC"]
+        self.tls = certificates(directory)
+        names = ["OTLP_GRPC", "OTLP_HTTP", "OTLP_GRPC_TLS", "OTLP_HTTP_TLS", "JAEGER_OTLP", "JAEGER_HTTP", "JAEGER_GRPC"]
         self.ports = {name: free_port() for name in names}
         self.metrics = os.path.join(directory, "metrics.jsonl")
-        self.environment = {**os.environ, **self.ports, "METRICS_FILE": self.metrics}
+        self.environment = {**os.environ, **self.ports, "METRICS_FILE": self.metrics, "PEM": directory}
         self.log = open(os.path.join(directory, "backend.log"), "w")
         self.jaeger = self._start(os.environ["JAEGER"], "jaeger.yaml")
         self.collector = self._start(os.environ["COLLECTOR"], "collector.yaml")
@@ -153,17 +164,18 @@ def ended(spans, event):
                for _, span in spans for a in span.get("attributes", []))
 
 
-def check_protocol(backend, pillion, protocol):
-    began = datetime.datetime.now(datetime.timezone.utc) - datetime.timedelta(seconds=1)
-    port = backend.ports["OTLP_GRPC" if protocol == "grpc" else "OTLP_HTTP"]
+def check_protocol(backend, pillion, protocol, scheme):
+    began = datetime.datetime.now(datetime.timezone.utc)
+    port = backend.ports[("OTLP_GRPC" if protocol == "grpc" else "OTLP_HTTP") + ("_TLS" if scheme == "https" else "")]
     demo = Demo(pillion, {
-        "OTEL_EXPORTER_OTLP_ENDPOINT": f"http://127.0.0.1:{port}", "OTEL_EXPORTER_OTLP_PROTOCOL": protocol,
+        **({**backend.tls, "OTEL_EXPORTER_OTLP_COMPRESSION": "gzip"} if scheme == "https" else {}),
+        "OTEL_EXPORTER_OTLP_ENDPOINT": f"{scheme}://127.0.0.1:{port}", "OTEL_EXPORTER_OTLP_PROTOCOL": protocol,
         "OTEL_METRICS_EXPORTER": "otlp", "OTEL_METRIC_EXPORT_INTERVAL": "500"})
     try:
         for event in ["OrderConfirmed", "OrderCancelled"]:
             trace = wait_for(f"a whole trace with {event} by {protocol}", lambda: next(
                 (spans for spans in backend.traces(began).values() if is_whole(spans) and ended(spans, event)), None))
-            print(f"{protocol}: the trace that ends with {event} has {len(trace)} spans")
+            print(f"{protocol}, {scheme}: the trace that ends with {event} has {len(trace)} spans")
         wanted = {"http.server.request.duration", "messaging.process.duration", "messaging.client.consumed.messages",
                   "messaging.client.operation.duration", "messaging.client.sent.messages"}
         wait_for(f"metrics by {protocol}", lambda: wanted <= metric_names(backend.metrics))
@@ -259,7 +271,8 @@ def main():
         backend = Backend(directory)
         try:
             for protocol in ["grpc", "http/protobuf"]:
-                check_protocol(backend, pillion, protocol)
+                for scheme in ["http", "https"]:
+                    check_protocol(backend, pillion, protocol, scheme)
             check_slow(backend, pillion)
             check_ratio(backend, pillion)
             check_without_collector(backend, pillion)

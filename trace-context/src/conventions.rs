@@ -109,5 +109,11 @@ pub fn span_name(operation: &'static str, destination: &str) -> Cow<'static, str
     if destination.is_empty() { Cow::Borrowed(operation) } else { Cow::Owned(format!("{operation} {destination}")) }
 }
 
+/// The instrumentation scope of one of pillion's parts, with its version and these conventions' schema.
+pub fn scope(name: &'static str) -> opentelemetry::InstrumentationScope {
+    let builder = opentelemetry::InstrumentationScope::builder(name);
+    builder.with_version(env!("CARGO_PKG_VERSION")).with_schema_url(SCHEMA_URL).build()
+}
+
 #[cfg(test)]
 mod tests;

@@ -48,7 +48,7 @@ use opentelemetry_sdk::trace::SdkTracer;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-pub use direct_span::{DirectSpan, DirectSpans, DirectTracer, SpanTemplate};
+pub use direct_span::{DirectSpan, DirectSpans, DirectTracer, Parent, SpanTemplate};
 pub use export_queue::ExportCounts;
 pub use log_pipeline::LogPipeline;
 pub use loggers::{LoggerChange, LoggerError, ROOT as ROOT_LOGGER, change_loggers, loggers};
@@ -62,9 +62,6 @@ pub use settings::{
 
 /// The process's tracer, once [`init`] has started an export.
 static TRACER: OnceLock<SdkTracer> = OnceLock::new();
-
-/// The process's tracer of spans that are recorded whatever the sampler says.
-static DECIDED_TRACER: OnceLock<SdkTracer> = OnceLock::new();
 
 /// What makes the spans of the hottest paths, once [`init`] has started an export.
 static DIRECT_SPANS: OnceLock<DirectSpans> = OnceLock::new();
@@ -189,9 +186,6 @@ pub fn init_with(settings: &TelemetrySettings) -> Result<TelemetryGuard, Telemet
     if let Some(pipeline) = &pipeline {
         TRACER.get_or_init(|| pipeline.tracer().clone());
         DIRECT_SPANS.get_or_init(|| pipeline.direct().clone());
-        if let Some(decided) = pipeline.decided_tracer() {
-            DECIDED_TRACER.get_or_init(|| decided.clone());
-        }
         // Libraries that know only OpenTelemetry's API find the export here.
         opentelemetry::global::set_tracer_provider(pipeline.provider().clone());
         tracing::debug!(endpoint = pipeline.endpoint(), "spans are exported by OTLP");
@@ -234,12 +228,6 @@ pub fn tracer() -> Option<&'static SdkTracer> {
 /// What makes the spans of the hottest paths, or `None` where nothing is exported. One atomic load.
 pub fn direct_spans() -> Option<&'static DirectSpans> {
     DIRECT_SPANS.get()
-}
-
-/// The process's tracer of spans that somebody has decided to record, as [`SpanPipeline::decided_tracer`]; `None` where
-/// nothing is exported, or never is. One atomic load.
-pub fn decided_tracer() -> Option<&'static SdkTracer> {
-    DECIDED_TRACER.get()
 }
 
 /// The process's meter, or `None` where no metrics are exported: then nothing is measured.

@@ -20,7 +20,7 @@ use opentelemetry::trace::{SpanContext, TraceFlags};
 pub const TRACEPARENT_LENGTH: usize = 55;
 
 /// Flag bit of W3C Trace Context: the caller may have recorded this trace.
-const FLAG_SAMPLED: u8 = 0x01;
+pub(crate) const FLAG_SAMPLED: u8 = 0x01;
 /// Flag bit of W3C Trace Context level 2: the right-most 7 bytes of the trace id are random.
 const FLAG_RANDOM: u8 = 0x02;
 /// The flags whose meaning is known; the others are written as zero, as the specification asks.

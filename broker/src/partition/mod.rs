@@ -183,6 +183,11 @@ impl Partition {
         self.await_offset(offset, Turn::Backwards, completion);
     }
 
+    /// As [`Partition::when_durable`], for what no client is to wait for: behind producers' and consumers' answers.
+    pub(crate) fn when_answered(&self, offset: i64, completion: Completion) {
+        self.await_offset(offset, Turn::Last, completion);
+    }
+
     fn await_offset(&self, offset: i64, turn: Turn, completion: Completion) {
         let mut state = self.state.lock();
         if state.high_watermark.offset >= offset {

@@ -16,6 +16,8 @@ pub(super) enum Turn {
     /// Before those, from the last to the first. A connection sends nothing while its first answer is missing, so all of
     /// its answers leave by one system call.
     Backwards,
+    /// Behind both, and behind the watchers.
+    Last,
 }
 
 /// Someone to tell of each move of a high watermark.
@@ -72,12 +74,11 @@ pub(super) struct Ready {
 
 impl Ready {
     pub(super) fn run(mut self) {
-        let in_order: Vec<_> = self.completions.extract_if(.., |(turn, _)| *turn == Turn::InOrder).collect();
-        for (_, completion) in self.completions.into_iter().rev().chain(in_order) {
-            completion(self.failed.clone().map_or(Ok(()), Err));
-        }
-        for watcher in self.watchers {
-            watcher.moved();
-        }
+        let mut take = |wanted| self.completions.extract_if(.., |(turn, _)| *turn == wanted).collect::<Vec<_>>();
+        let (in_order, last) = (take(Turn::InOrder), take(Turn::Last));
+        let complete = |(_, completion): (Turn, Completion)| completion(self.failed.clone().map_or(Ok(()), Err));
+        self.completions.into_iter().rev().chain(in_order).for_each(complete);
+        self.watchers.iter().for_each(|watcher| watcher.moved());
+        last.into_iter().for_each(complete);
     }
 }

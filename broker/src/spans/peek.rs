@@ -2,84 +2,60 @@
 //!
 //! Records are walked by their lengths: some ten variable-length integers each. Of a compressed batch nothing is seen.
 
-use bytes::Bytes;
-use opentelemetry::trace::SpanContext;
 use pillion_trace_context::{Propagators, TRACEPARENT, TRACEPARENT_LENGTH, TraceParent};
 use pillion_wire::records::{BatchHeader, Compression, HEADER_BYTES};
-use pillion_wire::{DecodeError, Reader};
 
 /// Sampled records that are noted: a span has no more links.
 const CONTEXTS_MAX: usize = 128;
 /// Trace headers of one record that are looked at; the context is told by one, or by B3's four.
 const CANDIDATES_MAX: usize = 8;
 
-/// A header that may tell of a trace: its name and value.
-type Candidate<'a> = (&'a str, Option<&'a [u8]>);
-
-/// The contexts of the sampled records, in their order. What cannot be read ends the look: it is told elsewhere.
-pub(super) fn sampled(header: &BatchHeader, batch: &Bytes) -> Vec<SpanContext> {
+/// The contexts of the sampled records, in their order. What cannot be read has none: it is told elsewhere.
+pub(super) fn sampled(header: &BatchHeader, batch: &[u8]) -> Vec<TraceParent> {
     let mut found = Vec::new();
-    if batch.len() < HEADER_BYTES || !matches!(header.compression(), Ok(Compression::None)) {
-        return found;
-    }
-    let body = batch.slice(HEADER_BYTES..);
-    let mut reader = Reader::new(&body);
-    let propagators = Propagators::in_force();
-    let mut candidates = [("", None); CANDIDATES_MAX];
-    for _ in 0..header.record_count {
-        let Ok(count) = next_record(&mut reader, &mut candidates) else { break };
-        if let Some(context) = sampled_context(propagators, &candidates[..count]) {
-            found.push(context);
-            if found.len() == CONTEXTS_MAX {
-                break;
-            }
+    let (Some(body), Ok(Compression::None)) = (batch.get(HEADER_BYTES..), header.compression()) else { return found };
+    let mut records = Cursor(body);
+    while found.len() < CONTEXTS_MAX
+        && let Some(record) = records.bytes()
+    {
+        if let Some(headers) = headers_of(Cursor(record))
+            && may_be_sampled(headers)
+        {
+            found.extend(context(headers).filter(TraceParent::is_sampled));
         }
     }
     found
 }
 
-/// The context of one record, if it is sampled. Nearly every record that tells of a trace has a `traceparent` and nothing
-/// else, and most of those say in their last digit that nobody records it.
-fn sampled_context(propagators: Propagators, candidates: &[Candidate<'_>]) -> Option<SpanContext> {
-    match candidates {
-        [] => None,
-        [(name, Some(value))] if name.len() == TRACEPARENT.len() => {
-            let is_sampled =
-                value.get(TRACEPARENT_LENGTH - 1).is_some_and(|digit| digit & 1 == 1 || digit.is_ascii_lowercase());
-            if !is_sampled || !propagators.reads_trace_context() {
-                return None;
-            }
-            let traceparent = TraceParent::parse(value).ok().filter(TraceParent::is_sampled)?;
-            Some(traceparent.to_span_context())
-        }
-        candidates => {
-            let context = propagators.extract(candidates.iter().copied()).into_context();
-            context.filter(|context| context.traceparent.is_sampled()).map(|context| context.to_span_context())
-        }
-    }
+/// Steps over attributes, timestamp, offset, key, value and the count of headers: they fill the rest.
+fn headers_of(record: Cursor<'_>) -> Option<Cursor<'_>> {
+    let mut record = Cursor(record.0.get(1..)?);
+    record.varint()?;
+    record.varint()?;
+    record.bytes()?;
+    record.bytes()?;
+    record.varint()?;
+    Some(record)
 }
 
-/// Steps over one record, and puts the headers of it that may tell of a trace in front; answers how many they are.
-fn next_record<'a>(
-    reader: &mut Reader<'a>,
-    candidates: &mut [Candidate<'a>; CANDIDATES_MAX],
-) -> Result<usize, DecodeError> {
-    let mut count = 0;
-    reader.get_varint()?;
-    reader.get_i8()?;
-    reader.get_varlong()?;
-    reader.get_varint()?;
-    skip(reader)?;
-    skip(reader)?;
-    for _ in 0..reader.get_varint()? {
-        let name = bytes(reader)?.unwrap_or_default();
-        let value = bytes(reader)?;
-        if may_tell(name) && count < CANDIDATES_MAX {
-            candidates[count] = (std::str::from_utf8(name).unwrap_or_default(), value);
-            count += 1;
+/// Nearly every record that tells of a trace has a `traceparent` and nothing else, and most of those say in their last
+/// digit that nobody records it.
+fn may_be_sampled(mut headers: Cursor<'_>) -> bool {
+    while let Some((name, value)) = headers.header() {
+        // As an array it is compared without a call.
+        let is_w3c = name.as_array::<{ TRACEPARENT.len() }>() == TRACEPARENT.as_bytes().as_array();
+        let is_unsampled = is_w3c && matches!(value.get(TRACEPARENT_LENGTH - 1), Some(b'0' | b'2'));
+        if !is_unsampled && may_tell(name) {
+            return true;
         }
     }
-    Ok(count)
+    false
+}
+
+fn context(mut headers: Cursor<'_>) -> Option<TraceParent> {
+    let candidates = std::iter::from_fn(|| headers.header()).filter(|(name, _)| may_tell(name)).take(CANDIDATES_MAX);
+    let candidates = candidates.map(|(name, value)| (std::str::from_utf8(name).unwrap_or_default(), Some(value)));
+    Some(Propagators::in_force().extract(candidates).into_context()?.traceparent)
 }
 
 fn may_tell(name: &[u8]) -> bool {
@@ -94,17 +70,43 @@ fn may_tell(name: &[u8]) -> bool {
     }
 }
 
-fn skip(reader: &mut Reader<'_>) -> Result<(), DecodeError> {
-    bytes(reader).map(|_| ())
-}
+/// What is left to read. Not the protocol's `Reader`, which says what is wrong and lives in memory: this one stays in two
+/// registers, as long as its methods are inlined, which a build for size does not do unasked.
+#[derive(Clone, Copy)]
+struct Cursor<'a>(&'a [u8]);
 
-fn bytes<'a>(reader: &mut Reader<'a>) -> Result<Option<&'a [u8]>, DecodeError> {
-    match reader.get_varint()? {
-        -1 => Ok(None),
-        length => {
-            let length = usize::try_from(length).map_err(|_| DecodeError::InvalidLength(i64::from(length)))?;
-            reader.take(length).map(Some)
+impl<'a> Cursor<'a> {
+    /// A variable-length integer, still zigzag-encoded.
+    #[inline(always)]
+    fn varint(&mut self) -> Option<u64> {
+        if let [byte @ ..0x80, rest @ ..] = self.0 {
+            self.0 = rest;
+            return Some(u64::from(*byte));
         }
+        let (mut value, mut shift) = (0, 0);
+        loop {
+            let [byte, rest @ ..] = self.0 else { return None };
+            self.0 = rest;
+            value |= u64::from(byte & 0x7f).checked_shl(shift)?;
+            if *byte < 0x80 {
+                return Some(value);
+            }
+            shift += 7;
+        }
+    }
+
+    /// Bytes behind their length; null is empty.
+    #[inline(always)]
+    fn bytes(&mut self) -> Option<&'a [u8]> {
+        let length = usize::try_from(self.varint()? >> 1).ok()?;
+        let (bytes, rest) = self.0.split_at_checked(length)?;
+        self.0 = rest;
+        Some(bytes)
+    }
+
+    #[inline(always)]
+    fn header(&mut self) -> Option<(&'a [u8], &'a [u8])> {
+        Some((self.bytes()?, self.bytes()?))
     }
 }
 

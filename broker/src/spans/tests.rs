@@ -2,9 +2,13 @@
 
 use std::sync::mpsc;
 
-use opentelemetry::trace::TracerProvider as _;
-use opentelemetry_sdk::trace::{InMemorySpanExporter, SdkTracerProvider, SpanData};
+use bytes::Bytes;
+use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
+use opentelemetry_proto::tonic::common::v1::any_value::Value;
+use opentelemetry_proto::tonic::trace::v1::Span;
+use pillion_trace_context::telemetry::{SamplerSetting, SpanLimits};
 use pillion_wire::records::{BatchBuilder, Compression, Record, RecordHeader};
+use prost::Message;
 
 use super::*;
 use crate::disk::SimulatedDisk;
@@ -29,19 +33,17 @@ fn batch_of(contexts: &[Option<&str>], compression: Compression) -> (BatchHeader
 
 struct Recorder {
     spans: BrokerSpans,
-    exporter: InMemorySpanExporter,
+    kept: DirectSpans,
 }
 
 impl Recorder {
     fn new(settings: &[(&str, &str)]) -> Self {
-        let exporter = InMemorySpanExporter::default();
-        let provider = SdkTracerProvider::builder().with_simple_exporter(exporter.clone()).build();
-        let tracer = BoxedTracer::new(Box::new(provider.tracer("test")));
-        Self { spans: BrokerSpans::with_tracer(&config(settings), Some(tracer)), exporter }
+        let kept = DirectSpans::kept(10, SamplerSetting::ParentBasedAlwaysOn, SpanLimits::DEFAULT);
+        Self { spans: BrokerSpans::by(&config(settings), Some(&kept)), kept }
     }
 
     /// Appends a batch as a produce request does; the spans it gets, the outer one last.
-    fn append(&self, durability: Durability, (header, batch): (BatchHeader, Bytes)) -> Vec<SpanData> {
+    fn append(&self, durability: Durability, (header, batch): (BatchHeader, Bytes)) -> Vec<Span> {
         let partition = partition(&SimulatedDisk::new(), durability);
         let begun = self.spans.begin(&header, &batch);
         let appended = partition.append(&batch, header).expect("appends");
@@ -55,7 +57,13 @@ impl Recorder {
         };
         partition.when_durable(appended.next_offset, Box::new(durable));
         told.recv().expect("it becomes durable");
-        self.exporter.get_finished_spans().expect("spans")
+        let request = ExportTraceServiceRequest::decode(self.kept.unsent()).expect("OTLP");
+        request
+            .resource_spans
+            .into_iter()
+            .flat_map(|resource| resource.scope_spans)
+            .flat_map(|scope| scope.spans)
+            .collect()
     }
 }
 
@@ -67,9 +75,13 @@ fn config(settings: &[(&str, &str)]) -> BrokerConfig {
     config
 }
 
-fn appended(mode: &str, contexts: &[Option<&str>]) -> Vec<SpanData> {
+fn appended(mode: &str, contexts: &[Option<&str>]) -> Vec<Span> {
     let recorder = Recorder::new(&[("telemetry.broker.spans", mode)]);
     recorder.append(Durability::Sync, batch_of(contexts, Compression::None))
+}
+
+fn hex(id: &[u8]) -> String {
+    id.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 fn trace_id(traceparent: &str) -> &str {
@@ -86,15 +98,22 @@ fn nothing_is_told_unless_asked_for() {
 fn a_sampled_record_alone_has_the_batchs_write_and_sync_in_its_trace() {
     let spans = appended("sampled", &[Some(SAMPLED)]);
     let [sync, append] = spans.as_slice() else { panic!("two spans, not {spans:?}") };
-    assert_eq!((append.name.as_ref(), sync.name.as_ref()), ("append t", "fsync t"));
-    assert_eq!(append.span_context.trace_id().to_string(), trace_id(SAMPLED));
-    assert_eq!(append.parent_span_id.to_string(), "00f067aa0ba902b7");
-    assert_eq!(append.links.links[0].span_context.span_id().to_string(), "00f067aa0ba902b7");
-    assert_eq!(sync.parent_span_id, append.span_context.span_id());
-    assert!(append.start_time <= sync.start_time && sync.end_time == append.end_time);
+    assert_eq!((append.name.as_str(), sync.name.as_str()), ("append t", "fsync t"));
+    assert_eq!(hex(&append.trace_id), trace_id(SAMPLED));
+    assert_eq!(hex(&append.parent_span_id), "00f067aa0ba902b7");
+    assert_eq!(hex(&append.links[0].span_id), "00f067aa0ba902b7");
+    assert_eq!(sync.parent_span_id, append.span_id);
+    assert!(
+        append.start_time_unix_nano <= sync.start_time_unix_nano
+            && sync.end_time_unix_nano == append.end_time_unix_nano
+    );
     let attribute = |name: &str| {
         let found = append.attributes.iter().find(|attribute| attribute.key.as_str() == name);
-        found.map(|attribute| attribute.value.to_string()).unwrap_or_default()
+        match found.and_then(|attribute| attribute.value.clone()?.value) {
+            Some(Value::StringValue(text)) => text,
+            Some(Value::IntValue(number)) => number.to_string(),
+            other => panic!("{name} is {other:?}"),
+        }
     };
     assert_eq!(attribute("messaging.destination.name"), "t");
     assert_eq!(attribute("messaging.destination.partition.id"), "0");
@@ -106,20 +125,20 @@ fn a_sampled_record_alone_has_the_batchs_write_and_sync_in_its_trace() {
 fn records_of_one_trace_share_it_and_those_of_several_are_linked() {
     let spans = appended("sampled", &[None, Some(SAMPLED), Some(UNSAMPLED), Some(SAME_TRACE)]);
     let append = spans.last().expect("a span");
-    assert_eq!(append.span_context.trace_id().to_string(), trace_id(SAMPLED));
-    assert_eq!(append.links.links.len(), 2);
+    assert_eq!(hex(&append.trace_id), trace_id(SAMPLED));
+    assert_eq!(append.links.len(), 2);
 
     let spans = appended("sampled", &[Some(SAMPLED), Some(OTHER_TRACE)]);
     let append = spans.last().expect("a span");
-    let linked: Vec<_> = append.links.iter().map(|link| link.span_context.trace_id().to_string()).collect();
+    let linked: Vec<_> = append.links.iter().map(|link| hex(&link.trace_id)).collect();
     assert_eq!(linked, [trace_id(SAMPLED), trace_id(OTHER_TRACE)]);
-    assert!(!linked.contains(&append.span_context.trace_id().to_string()), "it is a trace of its own");
+    assert!(!linked.contains(&hex(&append.trace_id)), "it is a trace of its own");
 }
 
 #[test]
 fn links_are_bounded() {
     let spans = appended("sampled", &[Some(SAMPLED); 300]);
-    assert_eq!(spans.last().expect("a span").links.links.len(), 128);
+    assert_eq!(spans.last().expect("a span").links.len(), 128);
 }
 
 #[test]
@@ -144,7 +163,7 @@ fn a_slow_batch_is_told_whether_its_records_are_sampled_or_not_and_a_quick_one_i
 fn without_syncs_only_the_write_is_told() {
     let recorder = Recorder::new(&[("telemetry.broker.spans", "sampled"), ("log.durability", "async")]);
     let spans = recorder.append(Durability::Async, batch_of(&[Some(SAMPLED)], Compression::None));
-    assert_eq!(spans.iter().map(|span| span.name.as_ref()).collect::<Vec<_>>(), ["append t"]);
+    assert_eq!(spans.iter().map(|span| span.name.as_str()).collect::<Vec<_>>(), ["append t"]);
 }
 
 #[test]
@@ -153,12 +172,12 @@ fn the_mode_changes_while_the_broker_runs() {
     recorder.spans.apply(&config(&[("telemetry.broker.spans", "sampled")]));
     assert_eq!(recorder.append(Durability::Sync, batch_of(&[Some(SAMPLED)], Compression::None)).len(), 2);
     recorder.spans.apply(&config(&[]));
-    assert_eq!(recorder.append(Durability::Sync, batch_of(&[Some(SAMPLED)], Compression::None)).len(), 2);
+    assert_eq!(recorder.append(Durability::Sync, batch_of(&[Some(SAMPLED)], Compression::None)).len(), 0);
 }
 
 #[test]
 fn without_an_exporter_there_is_nothing_to_do() {
-    let spans = BrokerSpans::with_tracer(&config(&[("telemetry.broker.spans", "sampled")]), None);
+    let spans = BrokerSpans::by(&config(&[("telemetry.broker.spans", "sampled")]), None);
     let (header, batch) = batch_of(&[Some(SAMPLED)], Compression::None);
     assert!(spans.begin(&header, &batch).is_none());
 }

@@ -22,12 +22,7 @@ use crate::router::OutboxEvent;
 mod tests;
 
 /// Whose spans these are.
-static SCOPE: LazyLock<InstrumentationScope> = LazyLock::new(|| {
-    InstrumentationScope::builder("pillion-cdc")
-        .with_version(env!("CARGO_PKG_VERSION"))
-        .with_schema_url(conventions::SCHEMA_URL)
-        .build()
-});
+static SCOPE: LazyLock<InstrumentationScope> = LazyLock::new(|| conventions::scope("pillion-cdc"));
 
 /// Starts spans for one connector.
 pub(super) struct Relay {

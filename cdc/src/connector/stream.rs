@@ -204,9 +204,10 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
         if let Some(event) = next {
             self.handle(event.map_err(Ended::Session)?).await?;
         }
-        // Far behind, the publisher hands on as much as it likes to at once; the commit, a moment later, hands on the rest.
-        // But where nothing more is read until something is acknowledged, it must be on its way.
-        if is_behind && self.in_flight.has_room() {
+        // The publisher hands on as much as it likes to at once; the commit, a moment later, hands on the rest. Rows that
+        // went ahead of their progress record would cost two more rounds of syncs: one to add their partition to the
+        // transaction, one for themselves. But where nothing more is read until something is acknowledged, it must be on its way.
+        if self.in_flight.has_room() {
             return Ok(());
         }
         self.broker.patiently(SILENCE, self.publisher.flush()).await.map_err(Ended::Publisher)

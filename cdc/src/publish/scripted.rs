@@ -167,6 +167,7 @@ impl Publisher for ScriptedPublisher {
     }
 
     async fn commit(&mut self, progress: &Progress) -> Result<Acknowledgement<()>, PublishError> {
+        self.flush().await?;
         let (sender, receiver) = oneshot::channel();
         if !self.cluster.is_transactional {
             assert!(sender.send(Ok(())).is_ok());

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use rustix::net::sockopt;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::{TcpStream, UnixStream};
@@ -10,7 +11,7 @@ use tokio_rustls::TlsConnector;
 use super::explain::{explain, no_tls};
 use super::{TlsMode, binding};
 use crate::causes;
-use crate::postgres_url::PostgresUrl;
+use crate::postgres_url::{KEEPALIVE_IDLE, PostgresUrl, TCP_USER_TIMEOUT};
 use crate::replication::ReplicationError;
 
 /// SSLRequest: its length and 1234.5679 (PostgreSQL documentation, 54.7 Message Formats).
@@ -34,6 +35,7 @@ pub(crate) async fn connect(url: &PostgresUrl) -> Result<(Socket, Option<Vec<u8>
     }
     let mut tcp = TcpStream::connect((url.address(), url.port())).await?;
     tcp.set_nodelay(true)?;
+    keep_alive(&tcp)?;
     if mode == TlsMode::Disable {
         return Ok((Box::new(tcp), None));
     }
@@ -51,4 +53,13 @@ pub(crate) async fn connect(url: &PostgresUrl) -> Result<(Socket, Option<Vec<u8>
     let certificate = encrypted.get_ref().1.peer_certificates().and_then(<[_]>::first);
     let end_point = certificate.and_then(binding::end_point);
     Ok((Box::new(encrypted), end_point))
+}
+
+/// While a slot is made nothing is said either way, for as long as the oldest transaction lasts: only the kernel can tell
+/// that from a server that has vanished.
+fn keep_alive(tcp: &TcpStream) -> std::io::Result<()> {
+    sockopt::set_socket_keepalive(tcp, true)?;
+    sockopt::set_tcp_keepidle(tcp, KEEPALIVE_IDLE)?;
+    sockopt::set_tcp_keepintvl(tcp, KEEPALIVE_IDLE)?;
+    Ok(sockopt::set_tcp_user_timeout(tcp, TCP_USER_TIMEOUT.as_millis() as u32)?)
 }

@@ -5,6 +5,7 @@
 //! logs by OTLP ([`logs`]) are for whoever asks for them. Without an endpoint nothing is exported, but traces still have
 //! ids and still travel with the events.
 
+mod collector;
 mod drops;
 mod logs;
 mod measures;
@@ -16,7 +17,7 @@ use anyhow::{Context as _, Result};
 use opentelemetry::Key;
 use opentelemetry::trace::TracerProvider as _;
 use opentelemetry_appender_tracing::layer::OpenTelemetryTracingBridge;
-use opentelemetry_otlp::{Protocol, SpanExporter, WithExportConfig as _};
+use opentelemetry_otlp::SpanExporter;
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::logs::SdkLoggerProvider;
 use opentelemetry_sdk::metrics::SdkMeterProvider;
@@ -28,6 +29,7 @@ use tracing_subscriber::layer::{Layer as _, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 
 use crate::log_format::LogFormat;
+use collector::Collector;
 use measures::Measures;
 
 /// The log filter unless RUST_LOG gives one. What librdkafka logs by itself reaches the consumer as an error, too.
@@ -88,12 +90,11 @@ fn start(name: &'static str) -> Result<Providers> {
     let metrics = measures::start(resource.clone(), variable)?;
     let records = logs::start(resource.clone(), variable)?;
     let mut provider = SdkTracerProvider::builder().with_resource(resource);
-    if let Some(endpoint) = endpoint(variable) {
+    if endpoint(variable).is_some() {
+        let collector = Collector::of("TRACES", variable)?;
         let exporter = match is_http("TRACES", variable) {
-            true => {
-                SpanExporter::builder().with_http().with_protocol(Protocol::HttpBinary).with_endpoint(endpoint).build()
-            }
-            false => SpanExporter::builder().with_tonic().with_endpoint(endpoint).build(),
+            true => collector.by_http(SpanExporter::builder().with_http())?.build(),
+            false => collector.by_grpc(SpanExporter::builder().with_tonic()).build(),
         };
         let exporter = exporter.context("spans cannot be exported: check the OTEL_EXPORTER_OTLP_* variables")?;
         let queue_max = variable("OTEL_BSP_MAX_QUEUE_SIZE").parse().unwrap_or(QUEUE_DEFAULT);
@@ -123,6 +124,11 @@ fn start(name: &'static str) -> Result<Providers> {
     tracing_subscriber::registry().with(spans).with(logs).with(bridge).with(measures).try_init()?;
     for name in crate::trace_context::unknown_propagators() {
         warn!("OTEL_PROPAGATORS names '{name}', which is not built in: use tracecontext, baggage, b3, b3multi or none");
+    }
+    let mut endpoints =
+        ["TRACES", "METRICS", "LOGS"].into_iter().filter_map(|signal| setting(signal, "ENDPOINT", variable));
+    if let Some(endpoint) = endpoints.find(|endpoint| !endpoint.contains("://")) {
+        warn!("the OTLP endpoint {endpoint} has no scheme and is taken as http://{endpoint}");
     }
     Ok(Providers { spans: provider, metrics, logs: records })
 }
@@ -162,11 +168,14 @@ fn endpoint_of(signal: &str, variable: impl Fn(&str) -> String) -> String {
     if endpoint.contains("://") { endpoint } else { format!("http://{endpoint}") }
 }
 
-/// Whether a signal is to go over HTTP; the variable for it alone comes before the one for every signal.
 fn is_http(signal: &str, variable: impl Fn(&str) -> String) -> bool {
-    let names = [format!("OTEL_EXPORTER_OTLP_{signal}_PROTOCOL"), "OTEL_EXPORTER_OTLP_PROTOCOL".to_owned()];
-    let protocol = names.iter().map(|name| variable(name)).find(|protocol| !protocol.is_empty());
-    protocol.is_some_and(|name| name == "http/protobuf")
+    setting(signal, "PROTOCOL", variable).is_some_and(|name| name == "http/protobuf")
+}
+
+/// A setting of the exporter; the variable for this signal alone comes before the one for every signal.
+fn setting(signal: &str, name: &str, variable: impl Fn(&str) -> String) -> Option<String> {
+    let names = [format!("OTEL_EXPORTER_OTLP_{signal}_{name}"), format!("OTEL_EXPORTER_OTLP_{name}")];
+    names.iter().map(|name| variable(name)).find(|value| !value.is_empty())
 }
 
 /// The SDK reads OTEL_SERVICE_NAME and OTEL_RESOURCE_ATTRIBUTES; `name` is for when they do not name the service.

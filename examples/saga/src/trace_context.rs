@@ -10,11 +10,16 @@ use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use opentelemetry::propagation::{TextMapCompositePropagator, TextMapPropagator as _};
-use opentelemetry::trace::TraceContextExt as _;
-use opentelemetry::{Context, TraceId};
+use opentelemetry::trace::{SpanContext, TraceContextExt as _};
+use opentelemetry::{Context, TraceFlags, TraceId};
 use opentelemetry_sdk::propagation::{BaggagePropagator, TraceContextPropagator};
 
 use formats::{CHOSEN, DEFAULT, Formats};
+
+/// Sampled, and "the trace id is random" (Trace Context level 2), which the SDK's propagator drops in both directions.
+const KNOWN_FLAGS: u8 = 0b11;
+/// Where the flags stand in a `traceparent`.
+const FLAGS: std::ops::Range<usize> = 53..55;
 
 /// Reads and writes W3C's headers.
 static PROPAGATOR: LazyLock<TextMapCompositePropagator> = LazyLock::new(|| {
@@ -73,15 +78,19 @@ fn extract<'a>(formats: &Formats, headers: impl IntoIterator<Item = (&'a str, &'
             None => carrier.remove("traceparent"),
         };
     }
-    PROPAGATOR.extract_with_context(&Context::new(), &carrier)
+    let context = PROPAGATOR.extract_with_context(&Context::new(), &carrier);
+    let span = context.span().span_context().clone();
+    let flags = carrier.get("traceparent").and_then(|value| u8::from_str_radix(value.get(FLAGS)?, 16).ok());
+    let Some(flags) = flags.filter(|_| span.is_valid()) else { return context };
+    let (flags, state) = (TraceFlags::new(flags & KNOWN_FLAGS), span.trace_state().clone());
+    context.with_remote_span_context(SpanContext::new(span.trace_id(), span.span_id(), flags, true, state))
 }
 
 fn fields(formats: &Formats, context: &Context) -> Vec<(&'static str, String)> {
-    let mut carrier = HashMap::new();
+    let mut carrier = HashMap::<String, String>::new();
     PROPAGATOR.inject_context(context, &mut carrier);
-    if !carrier.contains_key("traceparent") {
-        return Vec::new();
-    }
+    let Some(traceparent) = carrier.get_mut("traceparent") else { return Vec::new() };
+    traceparent.replace_range(FLAGS, &format!("{:02x}", context.span().span_context().trace_flags()));
     let mut value = |name| carrier.remove(name).or_else(|| b3::header(name, context.span().span_context()));
     formats.written.iter().filter_map(|name| Some((*name, value(*name).filter(|value| !value.is_empty())?))).collect()
 }

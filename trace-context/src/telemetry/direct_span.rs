@@ -24,13 +24,15 @@ use super::protobuf::{delimited, fixed32, fixed64, message, number, tagged_fixed
 use super::settings::{SamplerSetting, SpanLimits};
 use super::span_encoding::{EndedSpan, SpanEncoder, key_value, kind, nanoseconds, span_flags};
 use crate::extraction::TraceContext;
-use crate::traceparent::{SpanId, TraceParent};
+use crate::traceparent::{FLAG_SAMPLED, SpanId, TraceId, TraceParent};
 
 /// Room made for a span at its start, in bytes: most need no more.
 const SPAN_BYTES: usize = 768;
 /// Field numbers of a span (opentelemetry/proto/trace/v1/trace.proto).
 const ATTRIBUTES: u32 = 9;
 const DROPPED_ATTRIBUTES: u32 = 10;
+const LINKS: u32 = 13;
+const DROPPED_LINKS: u32 = 14;
 
 /// An ended span.
 #[derive(Debug)]
@@ -71,16 +73,29 @@ struct Template {
     spans: DirectSpans,
     ids: RandomIdGenerator,
     scope: &'static InstrumentationScope,
-    /// Name, kind and common attributes, encoded.
+    name: &'static str,
+    /// Kind and common attributes, encoded.
     bytes: Vec<u8>,
     /// How many attributes are in it, and how many the limit kept out.
     attributes: (u32, u32),
+}
+
+/// What a span is part of.
+#[derive(Debug, Clone, Copy)]
+pub enum Parent {
+    /// Nothing: it begins a trace.
+    None,
+    /// A span of another process.
+    Remote(TraceParent),
+    /// A span of this one.
+    Local(TraceParent),
 }
 
 /// A span that is recorded. Ends when dropped.
 #[derive(Debug)]
 pub struct DirectSpan {
     template: Arc<Template>,
+    /// Empty once it has ended.
     bytes: Vec<u8>,
     /// Attributes written, and kept out by the limit.
     attributes: (u32, u32),
@@ -110,7 +125,6 @@ impl DirectSpans {
         let wanted = u32::try_from(template.attributes.len()).unwrap_or(u32::MAX);
         let taken = wanted.min(self.limits.attributes);
         let mut bytes = Vec::new();
-        text(&mut bytes, 5, template.name);
         number(&mut bytes, 6, kind(&template.kind));
         for attribute in template.attributes.iter().take(taken as usize) {
             key_value(&mut bytes, ATTRIBUTES, attribute.key.as_str(), &attribute.value);
@@ -119,6 +133,7 @@ impl DirectSpans {
             spans: self.clone(),
             ids: RandomIdGenerator::default(),
             scope: template.scope,
+            name: template.name,
             bytes,
             attributes: (taken, wanted - taken),
         }))
@@ -152,20 +167,59 @@ impl DirectTracer {
         // No id in 2^64 is all zeros.
         let own_id = SpanId::from_bytes(self.0.ids.new_span_id().to_bytes()).unwrap_or(parent.parent_id);
         context.traceparent = parent.child(own_id, is_recorded);
-        is_recorded.then(|| self.begin(context, parent.parent_id, at))
+        let tracestate = context.tracestate.as_ref().map(|state| state.as_str()).unwrap_or_default();
+        is_recorded.then(|| {
+            let mut span = self.begin(&context.traceparent, Parent::Remote(parent), at);
+            text(&mut span.bytes, 3, tracestate);
+            text(&mut span.bytes, 5, self.0.name);
+            span
+        })
     }
 
-    fn begin(&self, context: &TraceContext, parent: SpanId, at: SystemTime) -> DirectSpan {
+    /// Starts the span `{name} {destination}` whatever the sampler would say of it, for those who have decided already:
+    /// by a sampled record in a batch, or by how long something took. Answers it with its context; `None` with the
+    /// sampler `always_off`.
+    pub fn start_decided(
+        &self,
+        destination: &str,
+        parent: Parent,
+        at: SystemTime,
+    ) -> Option<(DirectSpan, TraceParent)> {
+        if self.0.spans.sampler == SamplerSetting::AlwaysOff {
+            return None;
+        }
+        let parent_id = SpanId::from_bytes(self.0.ids.new_span_id().to_bytes())?;
+        let own = match parent {
+            Parent::Remote(parent) | Parent::Local(parent) => parent.child(parent_id, true),
+            Parent::None => {
+                let trace_id = TraceId::from_bytes(self.0.ids.new_trace_id().to_bytes())?;
+                TraceParent { trace_id, parent_id, flags: FLAG_SAMPLED }
+            }
+        };
+        let mut span = self.begin(&own, parent, at);
+        message(&mut span.bytes, 5, |out| {
+            [self.0.name, " ", destination].iter().for_each(|part| out.extend_from_slice(part.as_bytes()));
+        });
+        Some((span, own))
+    }
+
+    fn begin(&self, own: &TraceParent, parent: Parent, at: SystemTime) -> DirectSpan {
         let mut bytes = Vec::with_capacity(SPAN_BYTES);
-        delimited(&mut bytes, 1, &context.traceparent.trace_id.to_bytes());
-        delimited(&mut bytes, 2, &context.traceparent.parent_id.to_bytes());
-        text(&mut bytes, 3, context.tracestate.as_ref().map(|state| state.as_str()).unwrap_or_default());
-        delimited(&mut bytes, 4, &parent.to_bytes());
-        fixed32(&mut bytes, 16, span_flags(context.traceparent.flags, true));
+        ids(&mut bytes, own);
+        if let Parent::Remote(parent) | Parent::Local(parent) = parent {
+            delimited(&mut bytes, 4, &parent.parent_id.to_bytes());
+        }
+        fixed32(&mut bytes, 16, span_flags(own.flags, matches!(parent, Parent::Remote(_))));
         fixed64(&mut bytes, 7, nanoseconds(at));
         bytes.extend_from_slice(&self.0.bytes);
         DirectSpan { template: Arc::clone(&self.0), bytes, attributes: self.0.attributes }
     }
+}
+
+/// The first two fields of a span, and of a link.
+fn ids(out: &mut Vec<u8>, context: &TraceParent) {
+    delimited(out, 1, &context.trace_id.to_bytes());
+    delimited(out, 2, &context.parent_id.to_bytes());
 }
 
 impl DirectSpan {
@@ -212,8 +266,32 @@ impl DirectSpan {
         });
     }
 
+    /// Links it to spans of other processes, as many as the limit allows; at most once.
+    pub fn link(&mut self, contexts: &[TraceParent]) {
+        let taken = contexts.len().min(self.template.spans.limits.links as usize);
+        for context in &contexts[..taken] {
+            message(&mut self.bytes, LINKS, |out| {
+                ids(out, context);
+                fixed32(out, 6, span_flags(context.flags, true));
+            });
+        }
+        number(&mut self.bytes, DROPPED_LINKS, (contexts.len() - taken) as u64);
+    }
+
     /// Ends it now.
     pub fn end(self) {}
+
+    /// Ends it at a time that the caller knows.
+    pub fn end_at(mut self, at: SystemTime) {
+        self.export(at);
+    }
+
+    fn export(&mut self, ended_at: SystemTime) {
+        let mut bytes = std::mem::take(&mut self.bytes);
+        fixed64(&mut bytes, 8, nanoseconds(ended_at));
+        number(&mut bytes, DROPPED_ATTRIBUTES, self.attributes.1.into());
+        self.template.spans.queue.push(EndedSpan::Direct(DirectBytes { scope: self.template.scope, bytes }));
+    }
 
     fn attribute(&mut self, key: &'static str, value: impl FnOnce(&mut Vec<u8>)) {
         let (written, kept_out) = &mut self.attributes;
@@ -231,10 +309,9 @@ impl DirectSpan {
 
 impl Drop for DirectSpan {
     fn drop(&mut self) {
-        let mut bytes = std::mem::take(&mut self.bytes);
-        fixed64(&mut bytes, 8, nanoseconds(SystemTime::now()));
-        number(&mut bytes, DROPPED_ATTRIBUTES, self.attributes.1.into());
-        self.template.spans.queue.push(EndedSpan::Direct(DirectBytes { scope: self.template.scope, bytes }));
+        if !self.bytes.is_empty() {
+            self.export(SystemTime::now());
+        }
     }
 }
 

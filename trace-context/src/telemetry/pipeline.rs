@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use opentelemetry::trace::TracerProvider;
-use opentelemetry::{Context, InstrumentationScope, KeyValue};
+use opentelemetry::{Context, KeyValue};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::resource::TelemetryResourceDetector;
@@ -22,7 +22,7 @@ use super::export_thread::ExportThread;
 use super::layers;
 use super::settings::{SamplerSetting, SpanLimits, TelemetrySettings};
 use super::span_encoding::EndedSpan;
-use crate::conventions::{SCHEMA_URL, SERVICE_NAME};
+use crate::conventions::{self, SERVICE_NAME};
 
 /// Longest time a shutdown takes, the collector answering or not.
 pub const SHUTDOWN_LIMIT: Duration = Duration::from_secs(1);
@@ -32,8 +32,6 @@ pub const SHUTDOWN_LIMIT: Duration = Duration::from_secs(1);
 pub struct SpanPipeline {
     provider: SdkTracerProvider,
     tracer: SdkTracer,
-    /// Makes spans that somebody has decided to record; `None` where the sampler says never.
-    decided: Option<SdkTracer>,
     direct: DirectSpans,
     queue: Arc<ExportQueue<EndedSpan>>,
     endpoint: String,
@@ -47,37 +45,18 @@ impl SpanPipeline {
         };
         let resource = resource(settings);
         let queue = Arc::new(ExportQueue::new(export.queue_size, export.batch_size));
-        let thread = Arc::new(ExportThread::start(Arc::clone(&queue), export, &resource)?);
-        let of = |sampler, processor| {
-            let builder = SdkTracerProvider::builder().with_resource(resource.clone()).with_sampler(sampler);
-            with_limits(builder, &settings.limits).with_span_processor(processor).build()
-        };
-        let value_characters = settings.limits.value_characters;
-        let owner = SharedExport { thread: Arc::clone(&thread), is_owner: true, value_characters };
-        let provider = of(sampler(settings.sampler), owner);
-        let scope = InstrumentationScope::builder("pillion")
-            .with_version(env!("CARGO_PKG_VERSION"))
-            .with_schema_url(SCHEMA_URL)
-            .build();
-        let tracer = provider.tracer_with_scope(scope.clone());
-        let is_never = settings.sampler == SamplerSetting::AlwaysOff;
-        let decided = (!is_never).then(|| {
-            let guest = SharedExport { thread, is_owner: false, value_characters };
-            of(Sampler::AlwaysOn, guest).tracer_with_scope(scope)
-        });
+        let thread = ExportThread::start(Arc::clone(&queue), export, &resource)?;
+        let processor = Export { thread, value_characters: settings.limits.value_characters };
+        let builder = SdkTracerProvider::builder().with_resource(resource).with_sampler(sampler(settings.sampler));
+        let provider = with_limits(builder, &settings.limits).with_span_processor(processor).build();
+        let tracer = provider.tracer_with_scope(conventions::scope("pillion"));
         let direct = DirectSpans::new(Arc::clone(&queue), settings.sampler, settings.limits);
-        Ok(Some(Self { provider, tracer, decided, direct, queue, endpoint: export.collector.endpoint.clone() }))
+        Ok(Some(Self { provider, tracer, direct, queue, endpoint: export.collector.endpoint.clone() }))
     }
 
     /// Starts spans without `tracing`, with the times the caller knows.
     pub fn tracer(&self) -> &SdkTracer {
         &self.tracer
-    }
-
-    /// Starts spans that are recorded whatever the sampler would say of them, for those who have decided already: by a
-    /// sampled record in a batch, or by how long something took. `None` with the sampler `always_off`.
-    pub fn decided_tracer(&self) -> Option<&SdkTracer> {
-        self.decided.as_ref()
     }
 
     /// What makes spans on hot paths, by the same sampler and limits.
@@ -129,16 +108,15 @@ impl Drop for SpanPipeline {
     }
 }
 
-/// The export thread as the SDK's span processor. Several tracer providers may share one; its owner's shutdown ends it.
+/// The export thread as the SDK's span processor.
 #[derive(Debug)]
-struct SharedExport {
-    thread: Arc<ExportThread<EndedSpan>>,
-    is_owner: bool,
+struct Export {
+    thread: ExportThread<EndedSpan>,
     /// Longest text of an attribute, in characters.
     value_characters: Option<u32>,
 }
 
-impl SpanProcessor for SharedExport {
+impl SpanProcessor for Export {
     fn on_start(&self, _span: &mut Span, _context: &Context) {}
 
     fn on_end(&self, mut span: SpanData) {
@@ -156,7 +134,7 @@ impl SpanProcessor for SharedExport {
     }
 
     fn shutdown_with_timeout(&self, timeout: Duration) -> OTelSdkResult {
-        if self.is_owner { self.thread.shut_down(timeout) } else { Ok(()) }
+        self.thread.shut_down(timeout)
     }
 }
 

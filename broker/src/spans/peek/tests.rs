@@ -1,5 +1,6 @@
 //! What is seen in a batch, and that hostile ones are left alone.
 
+use bytes::Bytes;
 use pillion_wire::records::{BatchBuilder, Record, RecordHeader};
 
 use super::*;
@@ -19,7 +20,7 @@ fn batch(headers: &[(&str, Option<&str>)]) -> (BatchHeader, Bytes) {
 
 fn seen(headers: &[(&str, Option<&str>)]) -> Vec<String> {
     let (header, batch) = batch(headers);
-    sampled(&header, &batch).iter().map(|context| context.span_id().to_string()).collect()
+    sampled(&header, &batch).iter().map(|context| context.parent_id.to_string()).collect()
 }
 
 const W3C: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
@@ -52,6 +53,6 @@ fn a_batch_cut_or_spoilt_at_any_byte_is_looked_at_without_harm() {
         let _ = sampled(&header, &whole.slice(..end));
         let mut spoilt = whole.to_vec();
         spoilt[end] ^= 0xff;
-        let _ = sampled(&BatchHeader { record_count: i32::MAX, ..header }, &spoilt.into());
+        let _ = sampled(&BatchHeader { record_count: i32::MAX, ..header }, &spoilt);
     }
 }

@@ -39,7 +39,8 @@ impl HttpClient {
     /// # Errors
     /// When the client cannot be made.
     pub fn new(base_url: &str) -> Result<HttpClient> {
-        let client = reqwest::Client::builder().timeout(CALL_LIMIT).no_proxy().build()?;
+        // Services call each other without TLS, so an image needs no authorities.
+        let client = reqwest::Client::builder().timeout(CALL_LIMIT).no_proxy().tls_certs_only([]).build()?;
         Ok(HttpClient { client, base_url: base_url.trim_end_matches('/').to_owned() })
     }
 

@@ -138,7 +138,10 @@ impl Projection<'_> {
         topics::create(self.bootstrap_servers, topics).await?;
         loop {
             let consumer = self.consumer(end)?;
-            match self.read_on(&consumer, topics, end, build).await {
+            let left = self.read_on(&consumer, topics, end, build).await;
+            // Closing waits for the broker, and this thread serves requests too.
+            tokio::task::spawn_blocking(move || drop(consumer)).await?;
+            match left {
                 Ok(Left::AtEnd) => return Ok(()),
                 Ok(Left::Elsewhere) => (),
                 Err(error) => {

@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use opentelemetry_otlp::{LogExporter, Protocol, WithExportConfig as _};
+use opentelemetry_otlp::LogExporter;
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::logs::{LogBatch, SdkLoggerProvider};
 use tracing::warn;
 
-use super::{endpoint_of, is_asked_for, is_http};
+use super::{Collector, is_asked_for, is_http};
 
 /// Sends log records to a collector, if the environment asks for it. To be called inside of the exporter's runtime.
 ///
@@ -23,10 +23,10 @@ pub(super) fn start(resource: Resource, variable: impl Fn(&str) -> String) -> Re
     if !is_asked_for("LOGS", &variable) {
         return Ok(None);
     }
-    let endpoint = endpoint_of("LOGS", &variable);
+    let collector = Collector::of("LOGS", &variable)?;
     let exporter = match is_http("LOGS", &variable) {
-        true => LogExporter::builder().with_http().with_protocol(Protocol::HttpBinary).with_endpoint(endpoint).build(),
-        false => LogExporter::builder().with_tonic().with_endpoint(endpoint).build(),
+        true => collector.by_http(LogExporter::builder().with_http())?.build(),
+        false => collector.by_grpc(LogExporter::builder().with_tonic()).build(),
     };
     let exporter = exporter.context("logs cannot be exported: check the OTEL_EXPORTER_OTLP_* variables")?;
     let exporter = WarnOnce { exporter, has_warned: AtomicBool::new(false) };

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use opentelemetry::KeyValue;
 use opentelemetry::metrics::{Counter, Histogram, MeterProvider as _};
-use opentelemetry_otlp::{MetricExporter, Protocol, WithExportConfig as _};
+use opentelemetry_otlp::MetricExporter;
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::metrics::data::ResourceMetrics;
@@ -22,7 +22,7 @@ use tracing::{Event, Level, Subscriber, warn};
 use tracing_subscriber::layer::{Context, Layer};
 use tracing_subscriber::registry::LookupSpan;
 
-use super::{endpoint_of, is_asked_for, is_http};
+use super::{Collector, is_asked_for, is_http};
 
 /// Upper bounds of the histograms, seconds, as the conventions advise.
 const BOUNDS: [f64; 14] = [0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1.0, 2.5, 5.0, 7.5, 10.0];
@@ -49,12 +49,10 @@ pub(super) fn start(resource: Resource, variable: impl Fn(&str) -> String) -> Re
     if !is_asked_for("METRICS", &variable) {
         return Ok(None);
     }
-    let endpoint = endpoint_of("METRICS", &variable);
+    let collector = Collector::of("METRICS", &variable)?;
     let exporter = match is_http("METRICS", &variable) {
-        true => {
-            MetricExporter::builder().with_http().with_protocol(Protocol::HttpBinary).with_endpoint(endpoint).build()
-        }
-        false => MetricExporter::builder().with_tonic().with_endpoint(endpoint).build(),
+        true => collector.by_http(MetricExporter::builder().with_http())?.build(),
+        false => collector.by_grpc(MetricExporter::builder().with_tonic()).build(),
     };
     let exporter = exporter.context("metrics cannot be exported: check the OTEL_EXPORTER_OTLP_* variables")?;
     // Its interval is OTEL_METRIC_EXPORT_INTERVAL, a minute unless that is set.

@@ -138,3 +138,12 @@ fn only_the_propagators_that_are_named_are_read_and_written() {
         assert_eq!(formats.unknown == ["xray"], list.contains("xray"));
     }
 }
+
+#[test]
+fn the_flag_of_a_random_trace_id_is_passed_on() {
+    for flags in ["-02", "-03"] {
+        let traceparent = TRACEPARENT.replace("-01", flags);
+        let _current = remote([("traceparent", traceparent.as_str())]).attach();
+        assert_eq!(current_fields(), [("traceparent", traceparent)]);
+    }
+}

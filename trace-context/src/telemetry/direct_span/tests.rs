@@ -165,3 +165,20 @@ fn what_finds_no_room_in_the_queue_is_counted_as_dropped() {
     }
     assert_eq!(spans.queue.counts().dropped, 2);
 }
+
+#[test]
+fn a_span_that_somebody_has_decided_on_is_sent_whatever_the_ratio_unless_the_sampler_says_never() {
+    let spans = kept(SamplerSetting::TraceIdRatio(0.0), SpanLimits { links: 2, ..SpanLimits::DEFAULT });
+    let (mut span, own) = spans.tracer(template()).start_decided("orders", Parent::None, at()).unwrap();
+    span.link(&[context(PARENT).traceparent; 3]);
+    span.end_at(at() + Duration::from_nanos(7));
+    let request = sent(&spans);
+    let span = only(&request);
+    assert_eq!((span.name.as_str(), span.parent_span_id.len()), ("outbox relay orders", 0));
+    assert_eq!(span.trace_id, own.trace_id.to_bytes());
+    assert_eq!((span.links.len(), span.dropped_links_count), (2, 1));
+    assert_eq!(span.end_time_unix_nano - span.start_time_unix_nano, 7);
+
+    let never = kept(SamplerSetting::AlwaysOff, SpanLimits::DEFAULT);
+    assert!(never.tracer(template()).start_decided("orders", Parent::None, at()).is_none());
+}
