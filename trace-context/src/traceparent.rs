@@ -26,6 +26,17 @@ const FLAG_RANDOM: u8 = 0x02;
 /// The flags whose meaning is known; the others are written as zero, as the specification asks.
 const KNOWN_FLAGS: u8 = FLAG_SAMPLED | FLAG_RANDOM;
 
+const DIGITS: &[u8; 16] = b"0123456789abcdef";
+/// Each byte's value as a digit, 0xff where it is none. A table, for no processor predicts the letters of a random id.
+const DIGIT_VALUES: [u8; 256] = {
+    let (mut values, mut value) = ([0xff; 256], 0);
+    while value < DIGITS.len() {
+        values[DIGITS[value] as usize] = value as u8;
+        value += 1;
+    }
+    values
+};
+
 /// Identity of a trace: 16 bytes, not all zero.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct TraceId([u8; 16]);
@@ -228,8 +239,7 @@ fn write_ascii(formatter: &mut fmt::Formatter<'_>, text: &[u8]) -> fmt::Result {
 }
 
 fn encode_hex(bytes: &[u8], text: &mut [u8]) {
-    const DIGITS: &[u8; 16] = b"0123456789abcdef";
-    for (byte, pair) in bytes.iter().zip(text.chunks_exact_mut(2)) {
+    for (byte, pair) in bytes.iter().zip(text.as_chunks_mut::<2>().0) {
         pair[0] = DIGITS[usize::from(byte >> 4)];
         pair[1] = DIGITS[usize::from(byte & 0x0f)];
     }
@@ -240,18 +250,14 @@ fn decode_hex<const BYTES: usize>(text: &[u8]) -> Result<[u8; BYTES], InvalidTra
         return Err(InvalidTraceParent::Length);
     }
     let mut bytes = [0; BYTES];
-    for (byte, pair) in bytes.iter_mut().zip(text.chunks_exact(2)) {
-        *byte = digit(pair[0])? << 4 | digit(pair[1])?;
+    for (byte, pair) in bytes.iter_mut().zip(text.as_chunks::<2>().0) {
+        let (high, low) = (DIGIT_VALUES[usize::from(pair[0])], DIGIT_VALUES[usize::from(pair[1])]);
+        if high | low > 0x0f {
+            return Err(InvalidTraceParent::Hexadecimal);
+        }
+        *byte = high << 4 | low;
     }
     Ok(bytes)
-}
-
-fn digit(character: u8) -> Result<u8, InvalidTraceParent> {
-    match character {
-        b'0'..=b'9' => Ok(character - b'0'),
-        b'a'..=b'f' => Ok(character - b'a' + 10),
-        _ => Err(InvalidTraceParent::Hexadecimal),
-    }
 }
 
 #[cfg(test)]
