@@ -6,8 +6,9 @@
 //! backlog of rows ─▶ connector ─▶ broker ─▶ consumer             ├─ OTLP ─▶ sink, which only counts
 //!                        └───────────────────────────────────────┘
 //! ```
-//! Every record and row carries a trace context in every mode; modes alternate and change places from round to round;
-//! figures are medians over the rounds. Every measurement is also a JSON line in a file.
+//! Every record and row carries a trace context in every mode; modes take many short turns and change places, for a shared
+//! machine drifts by more in a minute than tracing costs. Figures are medians over all turns. Every measurement is also a
+//! JSON line in a file.
 
 mod mode;
 mod sink;
@@ -53,10 +54,14 @@ pub(crate) struct TracingSuite {
     directory: PathBuf,
 }
 
-/// How much is done.
+/// Records of one turn: fewer bytes than a broker leaves unsynced, so that no disk hides what tracing costs where none is waited for.
+const PRODUCE_RECORDS: u64 = 40_000;
+const ROUNDTRIPS: u64 = 400;
+
+/// How much is done in a round.
 struct Scale {
-    produce_records: u64,
-    roundtrips: u64,
+    broker_turns: usize,
+    drain_turns: usize,
     rows: u64,
 }
 
@@ -65,31 +70,23 @@ impl TracingSuite {
     pub(crate) fn run(&self) -> Result<()> {
         let (begun, steal) = (Instant::now(), StealClock::start());
         let scale = match self.quick {
-            true => Scale { produce_records: 100_000, roundtrips: 2_000, rows: 20_000 },
-            false => Scale { produce_records: 2_000_000, roundtrips: 10_000, rows: 400_000 },
+            true => Scale { broker_turns: 3, drain_turns: 1, rows: 20_000 },
+            false => Scale { broker_turns: 24, drain_turns: 4, rows: 100_000 },
         };
         let rounds = self.rounds.unwrap_or(if self.quick { 1 } else { 5 });
         ensure!(rounds > 0, "one round at least");
         fs::create_dir_all(&self.directory)?;
         let pillion = Program::pillion(self.pillion.as_deref())?;
         let mut results = Results::to_file(&self.directory.join("bench-tracing.jsonl"))?;
-        let sink = Sink::start()?;
         let mut drains = TracedDrains::start(self.directory.clone(), pillion.clone())?;
         for round in 1..=rounds {
-            for mode in Mode::in_turn(round) {
-                for durability in [Durability::Synced, Durability::Written] {
-                    if table::broker_loads(durability).iter().any(|load| self.wants(load)) {
-                        self.broker((round, mode), (&pillion, durability), &sink, &scale, &mut results)?;
-                    }
+            for durability in [Durability::Synced, Durability::Written] {
+                if table::broker_loads(durability).iter().any(|load| self.wants(load)) {
+                    self.brokers(round, (&pillion, durability), &scale, &mut results)?;
                 }
-                for each in TracedDrains::TRANSACTIONS.into_iter().filter(|each| self.wants(&table::drain(*each))) {
-                    let load = table::drain(each);
-                    eprintln!("round {round}: {load}, tracing {}", mode.name());
-                    let telemetry = Telemetry::to(&sink, mode);
-                    let mut figures = drains.run((scale.rows, each), mode.sampled_every(), telemetry)?;
-                    add_spans(&mut figures, &sink, scale.rows);
-                    results.add(round, Side::Pillion, &table::load(&load, mode), figures)?;
-                }
+            }
+            for each in TracedDrains::TRANSACTIONS.into_iter().filter(|each| self.wants(&table::drain(*each))) {
+                connectors(round, (&mut drains, each), &scale, &mut results)?;
             }
         }
         if let Some(percent) = steal.percent() {
@@ -105,29 +102,69 @@ impl TracingSuite {
         load.contains(&self.only)
     }
 
-    /// One broker in one mode: its throughput, then one record's way.
-    fn broker(
+    /// A broker for each mode, all running; they are loaded in turns: throughput, then one record's way.
+    fn brokers(
         &self,
-        (round, mode): (usize, Mode),
+        round: usize,
         (pillion, durability): (&Program, Durability),
-        sink: &Sink,
         scale: &Scale,
         results: &mut Results,
     ) -> Result<()> {
         let [produce, way] = table::broker_loads(durability);
-        eprintln!("round {round}: {produce}, {way}, tracing {}", mode.name());
-        let folder = OwnFolder::data(&self.directory, "tracing-broker")?;
-        let telemetry = Telemetry::to(sink, mode);
-        let settings = telemetry.broker_settings();
-        let broker = pillion.start_with(folder.path(), durability, settings, |command| telemetry.told_to(command))?;
-        let share = Some(1.0 / mode.sampled_every() as f64);
-        let mut produced = produce_load(broker.target(), share, scale).run()?;
-        let seen = roundtrip_load(broker.target(), share, scale).run()?;
-        broker.stop()?;
-        add_spans(&mut produced, sink, scale.produce_records);
-        results.add(round, Side::Pillion, &table::load(&produce, mode), produced)?;
-        results.add(round, Side::Pillion, &table::load(&way, mode), seen)
+        eprintln!("round {round}: {produce}, {way}");
+        let mut brokers = Vec::new();
+        for mode in Mode::in_turn(round) {
+            let (folder, sink) = (OwnFolder::data(&self.directory, &format!("tracing-{mode:?}"))?, Sink::start()?);
+            let telemetry = Telemetry::to(&sink, mode);
+            let settings = telemetry.broker_settings();
+            let broker =
+                pillion.start_with(folder.path(), durability, settings, |command| telemetry.told_to(command))?;
+            brokers.push((mode, broker, sink, folder));
+        }
+        for turn in 0..scale.broker_turns {
+            for (mode, broker, ..) in &brokers {
+                let (share, create) = (Some(1.0 / mode.sampled_every() as f64), turn == 0);
+                let produced = produce_load(broker.target(), share, create).run()?;
+                results.add(round, Side::Pillion, &table::load(&produce, *mode), produced)?;
+                rustix::fs::sync();
+                let seen = roundtrip_load(broker.target(), share, create).run()?;
+                results.add(round, Side::Pillion, &table::load(&way, *mode), seen)?;
+            }
+            brokers.rotate_left(1);
+        }
+        for (mode, broker, sink, _folder) in brokers {
+            broker.stop()?;
+            let mut spans = Figures::default();
+            add_spans(&mut spans, &sink, PRODUCE_RECORDS * scale.broker_turns as u64);
+            results.add(round, Side::Pillion, &table::load(&produce, mode), spans)?;
+        }
+        Ok(())
     }
+}
+
+/// A backlog for each share of sampled rows; the one of 1 % is drained in turns with tracing and without.
+fn connectors(
+    round: usize,
+    (drains, each): (&mut TracedDrains, u64),
+    scale: &Scale,
+    results: &mut Results,
+) -> Result<()> {
+    let (load, sink) = (table::drain(each), Sink::start()?);
+    eprintln!("round {round}: {load}");
+    for mut modes in [vec![Mode::OneInHundred, Mode::Off], vec![Mode::All]] {
+        drains.with_backlog((scale.rows, each), modes[0].sampled_every(), |drain| {
+            for _ in 0..scale.drain_turns {
+                for mode in &modes {
+                    let mut figures = drain(Telemetry::to(&sink, *mode))?;
+                    add_spans(&mut figures, &sink, scale.rows);
+                    results.add(round, Side::Pillion, &table::load(&load, *mode), figures)?;
+                }
+                modes.reverse();
+            }
+            Ok(())
+        })?;
+    }
+    Ok(())
 }
 
 /// How many spans have come, in all and for each record; to be asked once the programs have ended.
@@ -137,33 +174,33 @@ fn add_spans(figures: &mut Figures, sink: &Sink, records: u64) {
     figures.add("spans_each", spans / records as f64);
 }
 
-fn produce_load(target: Target, traced: Option<f64>, scale: &Scale) -> ProduceLoad {
+fn produce_load(target: Target, traced: Option<f64>, create: bool) -> ProduceLoad {
     ProduceLoad {
         target,
         topic: "traced".to_owned(),
-        create: true,
+        create,
         partitions: 1,
         record_size: 1024,
         batch_records: 100,
         in_flight: 5,
         connections: 1,
         acks: -1,
-        records: scale.produce_records,
+        records: PRODUCE_RECORDS,
         seconds: 60.0,
-        warmup: scale.produce_records / 20,
+        warmup: PRODUCE_RECORDS / 20,
         rate: 0.0,
         traced,
     }
 }
 
-fn roundtrip_load(target: Target, traced: Option<f64>, scale: &Scale) -> RoundtripLoad {
+fn roundtrip_load(target: Target, traced: Option<f64>, create: bool) -> RoundtripLoad {
     RoundtripLoad {
         target,
         topic: "traced-way".to_owned(),
-        create: true,
+        create,
         record_size: 1024,
-        count: scale.roundtrips,
-        warmup: scale.roundtrips / 4,
+        count: ROUNDTRIPS,
+        warmup: ROUNDTRIPS / 4,
         rate: 0.0,
         traced,
     }

@@ -3,9 +3,9 @@
 use crate::log::LogConfig;
 use crate::topic_config::TopicConfig;
 
-/// How far segment files are grown ahead, in bytes: fdatasync of an append inside the file's length took 98–148 µs
-/// where one that grows it took 183–197 µs; more than 1 MiB gained nothing.
-const GROW_AHEAD_BYTES: u64 = 1 << 20;
+/// How far segment files are grown ahead at most, in bytes: fdatasync of an append inside the file's length took 98–148 µs
+/// where one that grows it took 183–197 µs.
+const GROW_AHEAD_BYTES: u64 = 16 << 20;
 
 impl From<&TopicConfig> for LogConfig {
     fn from(topic: &TopicConfig) -> Self {

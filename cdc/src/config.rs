@@ -1,6 +1,7 @@
 //! The connector's configuration, typed; option names are Debezium's and Kafka's where they have one.
 
 use std::num::ParseIntError;
+use std::time::Duration;
 
 use pillion_client::{SecurityConfig, SecurityError};
 use thiserror::Error;
@@ -106,6 +107,9 @@ pub struct ConnectorConfig {
     /// `max.bytes.in.flight`: records sent and not yet acknowledged, in bytes. Default 8 MiB: a few round trips'
     /// worth at full speed, within a sidecar's memory.
     pub bytes_in_flight_max: usize,
+    /// `commit.interval.ms`: least time from one Kafka transaction's commit to the next, 0 to 10 ms; 2 ms. A row on a quiet
+    /// stream does not wait. A commit is six syncs at pillion's broker, on a disk that Postgres may share.
+    pub commit_interval: Duration,
     /// `max.row.bytes`: bytes kept of a row; a larger one is poison. Default 16 MiB; brokers refuse much smaller ones
     /// unless told otherwise.
     pub row_bytes_max: usize,
@@ -170,6 +174,7 @@ impl ConnectorConfig {
             accept_timeline: false,
             auto_init: false,
             bytes_in_flight_max: 8 * 1024 * 1024,
+            commit_interval: Duration::from_millis(2),
             row_bytes_max: 16 * 1024 * 1024,
             status: Status::default(),
         }
@@ -196,6 +201,7 @@ impl ConnectorConfig {
             "adopt.slot" => self.adopt_slot = switch("adopt.slot", value)?,
             "slot.start.lsn" => self.slot_start_lsn = Some(position("slot.start.lsn", value)?),
             "accept.timeline" => self.accept_timeline = switch("accept.timeline", value)?,
+            "commit.interval.ms" => self.commit_interval = Duration::from_millis(number("commit.interval.ms", value)?),
             "max.bytes.in.flight" => self.bytes_in_flight_max = number("max.bytes.in.flight", value)?,
             "max.row.bytes" => self.row_bytes_max = number("max.row.bytes", value)?,
             _ if TopicCreation::is_key(name) => self.topic_creation.set(name, value)?,
@@ -251,6 +257,8 @@ impl ConnectorConfig {
             let is_streamed = source.mode == SourceMode::Replication && source.snapshot != SnapshotMode::Initial;
             require(is_streamed, "slot.start.lsn", &start, "goes with neither polling nor snapshot=initial");
         }
+        let interval = self.commit_interval.as_millis();
+        require(interval <= 10, "commit.interval.ms", &interval.to_string(), "expected 0 to 10");
         let in_flight = self.bytes_in_flight_max;
         require(in_flight >= BYTES_IN_FLIGHT_MIN, "max.bytes.in.flight", &in_flight, "expected 65536 or more");
         let row = self.row_bytes_max;

@@ -33,22 +33,23 @@ impl TracedDrains {
         Ok(Self { database: Database::start()?, ways })
     }
 
-    /// Writes a backlog in transactions of so many rows, of which one row in `sampled_every` is sampled, and drains it by
-    /// a connector and a broker that trace as `telemetry` says.
+    /// Writes a backlog in transactions of so many rows, of which one row in `sampled_every` is sampled. `measure` drains it
+    /// as often as it likes, each time by a connector and a broker that trace as it says.
     ///
     /// # Errors
     /// When something ends, or records stop coming.
-    pub(crate) fn run(
+    pub(crate) fn with_backlog(
         &mut self,
         (rows, each): (u64, u64),
         sampled_every: u64,
-        telemetry: Telemetry,
-    ) -> Result<Figures> {
+        measure: impl FnOnce(&mut dyn FnMut(Telemetry) -> Result<Figures>) -> Result<()>,
+    ) -> Result<()> {
         let shape = if each == 1 { Shape::Single } else { Shape::Hundred };
         let backlog = backlog::write_traced(&self.database, shape, rows, Some(sampled_every))?;
-        self.ways.trace(telemetry);
-        let figures = drain::to_consumer(&self.database, &self.ways, Side::Pillion, &backlog)?;
-        backlog.remove(&self.database)?;
-        Ok(figures)
+        measure(&mut |telemetry| {
+            self.ways.trace(telemetry);
+            drain::to_consumer(&self.database, &self.ways, Side::Pillion, &backlog)
+        })?;
+        backlog.remove(&self.database)
     }
 }

@@ -113,7 +113,11 @@ fn way_of(call: &Call, data: &TopicProduceData) -> Way {
     let admission = admission(call, &topic);
     let of_partition = |data: &PartitionProduceData| match &data.records {
         Some(Records::Bytes(records)) if admission.takes_long(records) => Way::Unpacking,
-        _ if topic.partition(data.index).is_some_and(|partition| partition.is_slow()) => Way::SlowDisk,
+        Some(Records::Bytes(records))
+            if topic.partition(data.index).is_some_and(|partition| partition.may_wait(records.len())) =>
+        {
+            Way::SlowDisk
+        }
         _ => Way::Inline,
     };
     data.partition_data.iter().fold(Way::Inline, |way, data| way.and(of_partition(data)))

@@ -53,6 +53,11 @@ impl Log {
         Ok(Appended { base_offset: header.base_offset, next_offset: self.next_offset })
     }
 
+    /// Bytes that can be appended before a file has to be grown, or a full one closed.
+    pub(crate) fn room(&self) -> u64 {
+        self.segments.last().map_or(0, |active| active.grown.min(self.config.segment_bytes).saturating_sub(active.size))
+    }
+
     /// Writes a batch; answers its header as it stands in the log.
     fn write(
         &mut self,

@@ -16,9 +16,19 @@ use super::index_file::IndexFile;
 use super::read::ReadFrom;
 use crate::disk::{DiskFile, FileKind};
 
-/// The least a file is grown ahead; it doubles with the segment up to [`LogConfig::grow_ahead_bytes`], so that ten
-/// thousand partitions with a record each do not take ten gigabytes.
+/// The least a file is grown ahead; it doubles with the segment, so that ten thousand partitions with a record each do
+/// not take ten gigabytes.
 const GROW_AHEAD_BYTES_MIN: u64 = 16 * 1024;
+/// Up to here, for small batches gain nothing by more.
+const GROW_AHEAD_BYTES_USUAL: u64 = 1 << 20;
+/// A large segment of large batches is grown by room for so many: each growth may wait for the disk.
+const GROW_AHEAD_BATCHES: u64 = 128;
+
+/// By how much a file is grown at a time when a batch of `batch_bytes` is to end at `end`.
+fn growth(end: u64, batch_bytes: u64) -> u64 {
+    let for_large_batches = (batch_bytes * GROW_AHEAD_BATCHES).min(end / 8);
+    end.clamp(GROW_AHEAD_BYTES_MIN, GROW_AHEAD_BYTES_USUAL).max(for_large_batches).next_power_of_two()
+}
 
 /// A segment of a log.
 #[derive(Clone)]
@@ -130,7 +140,7 @@ impl Segment {
     ) -> io::Result<bool> {
         let end = self.size + (front.len() + rest.len()) as u64;
         if config.grow_ahead_bytes > 0 && end > self.grown {
-            let step = end.next_power_of_two().max(GROW_AHEAD_BYTES_MIN).min(config.grow_ahead_bytes);
+            let step = growth(end, end - self.size).min(config.grow_ahead_bytes);
             let target = end.next_multiple_of(step);
             // Growing ahead only makes syncs cheaper: where it is refused, the write says what is wrong. Some of it may
             // have been done all the same.

@@ -89,6 +89,7 @@ impl Partition {
         now_ms: i64,
         hurry: Hurry,
     ) {
+        self.room.store(state.log.room(), Ordering::Relaxed);
         state.appended_records += records.unsigned_abs();
         state.appended_bytes += size;
         self.shared.metrics.appended_records.add(records.unsigned_abs());

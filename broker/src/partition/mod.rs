@@ -84,6 +84,8 @@ pub(crate) struct Partition {
     /// Monotonic nanoseconds since `started` until which writes are taken to be slow.
     slow_until: AtomicI64,
     started: Instant,
+    /// [`Log::room`] behind the last append, for those who must not wait for the lock.
+    room: AtomicU64,
     /// Bytes sent to those who fetch.
     fetched_bytes: AtomicU64,
 }
@@ -146,7 +148,17 @@ impl Partition {
             appended_bytes: 0,
         };
         let (slow_until, started, fetched_bytes) = (AtomicI64::new(0), Instant::now(), AtomicU64::new(0));
-        Self { topic, index, internal, shared, state: Mutex::new(state), slow_until, started, fetched_bytes }
+        Self {
+            topic,
+            index,
+            internal,
+            shared,
+            state: Mutex::new(state),
+            slow_until,
+            started,
+            room: AtomicU64::new(0),
+            fetched_bytes,
+        }
     }
 
     /// Its topic's name.
@@ -162,6 +174,13 @@ impl Partition {
     /// Whether writes here have lately taken long, so that a worker had better not wait for one.
     pub(crate) fn is_slow(&self) -> bool {
         self.slow_until.load(Ordering::Relaxed) > self.nanoseconds()
+    }
+
+    /// Whether an append of so many bytes is likely to wait for the disk. To grow a file the file system reads its maps of
+    /// free blocks, behind all that is being written: on a busy disk that took up to 400 ms.
+    pub(crate) fn may_wait(&self, bytes: usize) -> bool {
+        self.is_slow()
+            || bytes as u64 > self.room.load(Ordering::Relaxed) && self.shared.dirty.bytes() >= ASYNC_SYNC_BYTES
     }
 
     fn open_state(&self) -> Result<MutexGuard<'_, State>, AppendError> {

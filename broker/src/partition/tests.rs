@@ -167,3 +167,14 @@ fn an_idle_idempotent_producer_expires_and_then_produces() {
     assert!(of(8).is_ok_and(|offset| offset == 2));
     assert!(of(11).is_err());
 }
+
+#[test]
+fn an_append_may_wait_where_it_grows_the_file_while_the_disk_has_much_to_write() {
+    let partition = partition(&SimulatedDisk::new(), Durability::Async);
+    append(&partition);
+    // However long that one took.
+    partition.slow_until.store(0, Ordering::Relaxed);
+    assert!(!partition.may_wait(4000), "the disk is idle");
+    partition.shared.dirty.add(ASYNC_SYNC_BYTES);
+    assert_eq!([3000, 4000].map(|bytes| partition.may_wait(bytes)), [false, true]);
+}

@@ -82,3 +82,43 @@ impl Ready {
         last.into_iter().for_each(complete);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc::{Sender, channel};
+
+    use super::*;
+
+    impl HighWatermarkWatcher for Sender<&'static str> {
+        fn is_done(&self) -> bool {
+            false
+        }
+
+        fn moved(&self) {
+            self.send("consumer").expect("is heard");
+        }
+    }
+
+    #[test]
+    fn one_sync_serves_answers_backwards_then_coordinators_in_order_then_consumers_and_spans_last() {
+        let (mut waiters, (tell, told)) = (Waiters::default(), channel());
+        waiters.watch(Arc::new(tell.clone()));
+        let waiting = [
+            (Turn::Last, "span"),
+            (Turn::InOrder, "record 1"),
+            (Turn::Backwards, "answer 1"),
+            (Turn::InOrder, "record 2"),
+            (Turn::Backwards, "answer 2"),
+            (Turn::Backwards, "not durable"),
+        ];
+        for (offset, (turn, name)) in (1..).zip(waiting) {
+            let tell = tell.clone();
+            waiters.await_offset(offset, turn, Box::new(move |_| tell.send(name).expect("is heard")));
+        }
+        waiters.up_to(5).run();
+        assert_eq!(
+            Vec::from_iter(told.try_iter()),
+            ["answer 2", "answer 1", "record 1", "record 2", "consumer", "span"]
+        );
+    }
+}

@@ -14,8 +14,10 @@ use std::time::Duration;
 /// Bytes of the server's log not yet received, from which on the connector is far behind: a thousand rows or so, which
 /// take longer to come than a breath.
 pub(super) const FAR_BEHIND_BYTES: u64 = 1 << 20;
-/// Long enough for a hundred rows at the walsender's best rate, short enough for a socket's buffer to hold them.
-const BREATH: Duration = Duration::from_millis(1);
+/// Some hundred rows of the walsender's, which a TCP connection's buffers hold.
+const BREATH: Duration = Duration::from_millis(4);
+/// A Unix socket's buffer does not grow, and is full with some hundred messages however small.
+const SHORT_BREATH: Duration = Duration::from_millis(1);
 
 thread_local! {
     static IS_BEHIND: Cell<bool> = const { Cell::new(false) };
@@ -27,8 +29,8 @@ pub(super) fn set_behind(is_behind: bool) {
 }
 
 /// Called by the event loop before it waits for its sockets.
-pub(super) fn draw_breath() {
+pub(super) fn draw_breath(is_unix_socket: bool) {
     if IS_BEHIND.get() {
-        std::thread::sleep(BREATH);
+        std::thread::sleep(if is_unix_socket { SHORT_BREATH } else { BREATH });
     }
 }

@@ -117,7 +117,7 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
             known_topics: HashSet::new(),
             transaction: None,
             in_flight: InFlight::new(via.config.bytes_in_flight_max),
-            unit: Unit::new(published.clone()),
+            unit: Unit::new(published.clone(), via.config.commit_interval),
             sending: Sending::new(via.config),
             refusals,
             published_to,

@@ -27,8 +27,10 @@ fn start(
 ) -> Result<oneshot::Receiver<Result<(), ConnectorError>>, ConnectorError> {
     let (ended, end) = oneshot::channel();
     let dispatch = tracing::dispatcher::get_default(Clone::clone);
+    let is_unix_socket = config.postgres.is_unix_socket();
     let work = Connector::run(config, cancelled).in_current_span();
-    let event_loop = event_loop().map_err(|error| ConnectorError::Thread(format!("cannot be set up: {error}")))?;
+    let event_loop =
+        event_loop(is_unix_socket).map_err(|error| ConnectorError::Thread(format!("cannot be set up: {error}")))?;
     std::thread::Builder::new()
         .name("pillion-cdc".to_owned())
         .spawn(move || {
@@ -40,6 +42,6 @@ fn start(
     Ok(end)
 }
 
-fn event_loop() -> std::io::Result<Runtime> {
-    Builder::new_current_thread().enable_all().on_thread_park(pace::draw_breath).build()
+fn event_loop(is_unix_socket: bool) -> std::io::Result<Runtime> {
+    Builder::new_current_thread().enable_all().on_thread_park(move || pace::draw_breath(is_unix_socket)).build()
 }

@@ -63,11 +63,13 @@ pub(super) struct Unit {
     is_urgent: bool,
     /// When a unit was last committed.
     committed: Option<Instant>,
+    /// `commit.interval.ms`.
+    interval: Duration,
 }
 
 impl Unit {
     /// An empty unit behind what is published already.
-    pub(super) fn new(published: Progress) -> Unit {
+    pub(super) fn new(published: Progress, interval: Duration) -> Unit {
         let reached = Reached {
             progress: published,
             commit_time_micros: 0,
@@ -85,6 +87,7 @@ impl Unit {
             idle: Lsn::ZERO,
             is_urgent: false,
             committed: None,
+            interval,
         }
     }
 
@@ -157,11 +160,12 @@ impl Unit {
     }
 
     /// From when on it may be committed, if nothing else is waiting to be received by then; `None` while it must not
-    /// be. A few rows leave at once. Many in a short time are a stream that only draws breath: they wait for more, or
-    /// each breath would cost a commit.
+    /// be. A few rows leave at once, or the interval behind the last commit. Many in a short time are a stream that only
+    /// draws breath: they wait for more, or each breath would cost a commit.
     pub(super) fn ready_at(&self, commits_in_flight: usize) -> Option<Instant> {
         let opened = self.opened.filter(|_| !self.in_transaction && commits_in_flight == 0)?;
-        Some(if self.reached.rows < BUSY_ROWS { opened } else { opened + self.busy_time() })
+        let spaced = self.committed.map_or(opened, |committed| opened.max(committed + self.interval));
+        Some(if self.reached.rows < BUSY_ROWS { spaced } else { opened + self.busy_time() })
     }
 
     fn busy_time(&self) -> Duration {

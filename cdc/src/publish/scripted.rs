@@ -57,6 +57,8 @@ pub(crate) struct ScriptedCluster {
     pub(crate) is_away: bool,
     /// What is flushed never leaves, and is gone when that is given up.
     pub(crate) flushes_hang: Arc<Mutex<bool>>,
+    /// Times that records were handed on, those of commits included.
+    pub(crate) flushes: Arc<Mutex<usize>>,
     /// Flushes that hang.
     pub(crate) hanging: Arc<Mutex<usize>>,
 }
@@ -158,6 +160,7 @@ impl Publisher for ScriptedPublisher {
     }
 
     async fn flush(&mut self) -> Result<(), PublishError> {
+        *self.cluster.flushes.lock() += 1;
         if *self.cluster.flushes_hang.lock() {
             self.open.clear();
             *self.cluster.hanging.lock() += 1;

@@ -31,6 +31,7 @@ async fn a_transaction_is_committed_with_the_progress_it_amounts_to() {
     running.until(|running| running.confirmed() == Some(11)).await;
     assert_eq!(running.stored(), ["a", "b"]);
     assert_eq!(progress(&running), Some((10, 2, 11)));
+    assert_eq!(*running.cluster.flushes.lock(), 1, "rows and progress leave together");
     let kept = running.cluster.progress.lock().clone().unwrap();
     assert_eq!((kept.last_event_id.as_deref(), kept.system_id.as_str(), kept.timeline), (Some(&b"b"[..]), "7", 1));
     let status = running.config.status.snapshot();

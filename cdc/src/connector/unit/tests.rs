@@ -7,8 +7,10 @@ use super::{BYTES_MAX, Unit};
 use crate::lsn::Lsn;
 use crate::progress::Progress;
 
+const INTERVAL: Duration = Duration::from_millis(2);
+
 fn unit() -> Unit {
-    Unit::new(Progress {
+    let published = Progress {
         system_id: "7".to_owned(),
         timeline: 1,
         commit_lsn: Lsn::ZERO,
@@ -16,7 +18,8 @@ fn unit() -> Unit {
         end_lsn: Lsn::new(5),
         last_event_id: None,
         snapshot: None,
-    })
+    };
+    Unit::new(published, INTERVAL)
 }
 
 fn add_transaction(unit: &mut Unit, commit_lsn: u64, bytes: usize) {
@@ -45,7 +48,11 @@ async fn many_rows_wait_a_moment_for_more() {
     assert_eq!(unit.ready_at(0), Some(Instant::now() + Duration::from_millis(10)));
     unit.take(Instant::now());
     add_transaction(&mut unit, 2_000, 100);
-    assert_eq!(unit.ready_at(0), Some(Instant::now()), "few again");
+    assert_eq!(unit.ready_at(0), Some(Instant::now() + INTERVAL), "few again, right behind a commit");
+    unit.take(Instant::now());
+    tokio::time::advance(2 * INTERVAL).await;
+    add_transaction(&mut unit, 3_000, 100);
+    assert_eq!(unit.ready_at(0), Some(Instant::now()), "on a quiet stream");
 }
 
 #[tokio::test(start_paused = true)]

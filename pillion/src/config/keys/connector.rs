@@ -118,6 +118,10 @@ pub(super) const KEYS: &[Key] = &[
         ),
         "never",
     ),
+    with(
+        key("commit.interval.ms", "long", "0 to 10", "least time between two Kafka transactions, to spare the disk"),
+        "2",
+    ),
     with(key("poll.interval.ms", "long", "1 to 3600000", "time between two looks with source.mode=polling"), "500"),
     key("polling.column", "text", COLUMN, "orders rows found together by a look; default: the event's time or id"),
     key("polling.transaction.column", "text", COLUMN, "an indexed column xid8 with which a look reads new rows only"),
