@@ -53,6 +53,15 @@ impl Limits {
     }
 }
 
+/// Leaves the machine as every load is to find it: nothing left to write, and so many bytes of free memory touched a moment
+/// ago. A virtual machine gives free pages back to its host, and a page cache that gets such ones fills at half the speed.
+pub(crate) fn settle(memory_bytes: u64) {
+    rustix::fs::sync();
+    let system = rustix::system::sysinfo();
+    let free = system.freeram as usize * system.mem_unit as usize;
+    std::hint::black_box(vec![1_u8; (memory_bytes as usize).min(free / 2)]);
+}
+
 fn random(length: usize) -> Vec<u8> {
     let mut bytes = vec![0; length];
     rand::fill(&mut bytes[..]);
@@ -70,7 +79,7 @@ fn syncs(figures: &mut Figures, path: &Path, time: Duration) -> Result<()> {
         ("fdatasync_4_mib_fallocated", LARGE_BYTES, Some(16 << 20)),
     ] {
         let file = File::create(path)?;
-        file.sync_all()?;
+        settle(1 << 30);
         let mut latencies = Latencies::default();
         let (begun, mut at, mut allocated) = (Instant::now(), 0, 0);
         while begun.elapsed() < time {
@@ -100,6 +109,7 @@ fn syncs(figures: &mut Figures, path: &Path, time: Duration) -> Result<()> {
 fn appends(figures: &mut Figures, path: &Path, time: Duration) -> Result<()> {
     /// So that the page cache takes it all.
     const BYTES_MAX: u64 = 1 << 30;
+    settle(BYTES_MAX);
     let bytes = random(BATCH_BYTES);
     let file = File::create(path)?;
     let (begun, cpu, mut at) = (Instant::now(), thread_cpu_time(), 0);

@@ -124,6 +124,7 @@ impl TracingSuite {
         for turn in 0..scale.broker_turns {
             for (mode, broker, ..) in &brokers {
                 let (share, create) = (Some(1.0 / mode.sampled_every() as f64), turn == 0);
+                crate::limits::settle(256 << 20);
                 let produced = produce_load(broker.target(), share, create).run()?;
                 results.add(round, Side::Pillion, &table::load(&produce, *mode), produced)?;
                 rustix::fs::sync();

@@ -167,6 +167,11 @@ impl Call {
         M::read(&mut Reader::for_request(&self.body), self.header.api_version)
     }
 
+    /// The size of the request's body.
+    pub(crate) fn bytes(&self) -> usize {
+        self.body.len()
+    }
+
     /// The request's version.
     pub(crate) fn version(&self) -> i16 {
         self.header.api_version

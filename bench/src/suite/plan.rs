@@ -125,8 +125,7 @@ impl Plan {
     /// Runs every load and hands its figures on.
     pub(super) fn run(&mut self, server: &Server, mut take: impl FnMut(&str, Figures) -> Result<()>) -> Result<()> {
         for planned in self.warm_up.iter().chain(&self.loads) {
-            // What earlier loads have left to be written is not this one's burden.
-            rustix::fs::sync();
+            crate::limits::settle(planned.load.bulk_bytes());
             let figures = planned.load.run(server.target()).with_context(|| planned.name.clone())?;
             if !matches!(planned.load, Load::Partitions(_)) {
                 let peak = server.process().peak_resident_bytes()? as f64 / 1e6;

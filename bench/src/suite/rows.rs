@@ -20,7 +20,7 @@ once on disk (Kafka with log.flush.interval.messages=1, for its internal topics 
 group.initial.rebalance.delay.ms, which is 3,000 by default in Kafka and 0 in ours. acks=all, 5 requests in flight on 1
 connection unless said. Before anything is measured each broker is kept busy for some seconds, and before each load for
 some records. CPU is the broker's, user and system; s/GB are seconds for 10⁹ bytes of record batches, through librdkafka
-(kcat with its defaults) of values.";
+(kcat with its defaults) of values. For both brokers the memory that a load's page cache will take is touched beforehand.";
 
 /// One goal of one figure.
 #[derive(Debug, Clone)]

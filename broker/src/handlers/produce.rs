@@ -60,11 +60,11 @@ enum Way {
 pub(crate) fn handle(call: Call, request: ProduceRequest) -> Flow {
     let way = request.topic_data.iter().fold(Way::Inline, |way, data| way.and(way_of(&call, data)));
     let addition = transactional::addition(&call, &request);
-    let is_over = call.broker.partitions.dirty.is_over();
+    let is_over = call.broker.partitions.dirty.is_over(call.bytes());
     if addition.is_some() || is_over {
         return waiting(async move {
             if is_over {
-                call.broker.partitions.dirty.below_limit().await;
+                call.broker.partitions.dirty.below_limit(call.bytes()).await;
             }
             let gate = match addition {
                 Some(addition) => addition.take_in(&call.broker).await,

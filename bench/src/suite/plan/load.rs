@@ -61,6 +61,15 @@ impl Planned {
 }
 
 impl Load {
+    /// About how much it writes, if it is one of those that write as much as they can.
+    pub(super) fn bulk_bytes(&self) -> u64 {
+        match self {
+            Self::Produce(load) if load.batch_records > 1 => (load.records + load.warmup) * load.record_size as u64,
+            Self::Librdkafka(load) => load.records * load.record_size as u64,
+            _ => 0,
+        }
+    }
+
     /// Runs it against this broker.
     pub(super) fn run(&self, target: Target) -> Result<Figures> {
         match self.clone() {
