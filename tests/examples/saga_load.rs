@@ -24,8 +24,8 @@ use tokio_postgres::Client;
 const REQUESTS: usize = 32;
 /// Orders whose saga has not ended.
 const UNDER_WAY_MAX: i64 = 400;
-/// Between two looks at them.
-const LOOK: Duration = Duration::from_millis(25);
+/// Between two looks at them; each takes from the processors that are measured.
+const LOOK: Duration = Duration::from_millis(100);
 
 #[tokio::main]
 async fn main() -> Result<()> {

@@ -5,6 +5,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
+use futures_util::future::try_join;
 use serde::Deserialize;
 use serde_json::json;
 use tracing::info_span;
@@ -59,7 +60,8 @@ async fn create_order(orders: &Orders, order: &Order) -> Result<()> {
     let begun = Saga::begin(order.style, &orders.limits, leading::now());
     let mut connection = orders.database.connection().await?;
     let transaction = begin(&mut connection).await?;
-    store::insert(&transaction, order, &begun, &trace_context::to_keep()).await?;
-    leading::publish(&transaction, order, &begun).await?;
+    let trace = trace_context::to_keep();
+    // Neither waits for the other's answer.
+    try_join(store::insert(&transaction, order, &begun, &trace), leading::publish(&transaction, order, &begun)).await?;
     commit(transaction).await
 }
