@@ -68,6 +68,8 @@ async fn stopped_while_records_are_handed_over_commits_none_of_them() {
     *running.cluster.flushes_hang.lock() = true;
     running.until(|running| *running.cluster.hanging.lock() > 0).await;
     let cluster = running.cluster.clone();
+    // A commit that should not be made would go through from here on.
+    *cluster.flushes_hang.lock() = false;
     running.stop().await.unwrap();
     assert_eq!(*cluster.progress.lock(), None, "rows that may not have been sent would count as published");
     assert!(cluster.stored.lock().is_empty());
