@@ -113,6 +113,7 @@ cdc-on-kafka: ## The connector's crash tests with Apache Kafka as the broker; KA
 	@test -n "$(KAFKA_HOME)$(KAFKA_CLASSPATH)" || { echo "say where Kafka is: KAFKA_HOME=DIR or KAFKA_CLASSPATH='DIR/libs/*'"; exit 2; }
 	$(CARGO) build --package pillion --package pillion-tests --bins
 	ONLY=kafka $(CARGO) test --package pillion-tests --test crashes $(ONLY) -- --test-threads 2
+	$(if $(ONLY),,ONLY=kafka $(CARGO) test --package pillion-tests --test end_to_end -- looking_after several_connectors)
 
 from-debezium: ## From a running Debezium to pillion and back under load; DEBEZIUM=command
 	@test -n "$(PILLION)" || $(CARGO) build --package pillion

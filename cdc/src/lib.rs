@@ -24,6 +24,7 @@ mod connector;
 mod control;
 mod lsn;
 pub mod outbox;
+mod pace;
 pub mod pgoutput;
 mod polling;
 mod postgres_url;

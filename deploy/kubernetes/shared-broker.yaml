@@ -103,7 +103,7 @@ spec:
         - name: connector
           image: pillion:0.1.0
           restartPolicy: Always
-          args: [cdc, --auto-init, --set=ui.listen=0.0.0.0:9180]
+          args: [cdc, --auto-init, --slot=order, --set=ui.listen=0.0.0.0:9180]
           env:
             - name: PILLION_POSTGRES
               valueFrom:
@@ -180,7 +180,7 @@ spec:
         - name: connector
           image: pillion:0.1.0
           restartPolicy: Always
-          args: [cdc, --auto-init, --set=ui.listen=0.0.0.0:9180]
+          args: [cdc, --auto-init, --slot=payment, --set=ui.listen=0.0.0.0:9180]
           env:
             - name: PILLION_POSTGRES
               valueFrom:

@@ -21,6 +21,8 @@ impl<S: ReplicationSession, P: Publisher> Stream<'_, S, P> {
     pub(super) async fn leave(&mut self, ended: Ended, cancelled: &CancellationToken) -> Ended {
         match ended {
             Ended::Cancelled | Ended::Fatal(_) => {
+                // What waits behind a refused row or commit may be accepted, and its progress would speak for both.
+                self.is_torn |= matches!(ended, Ended::Fatal(ConnectorError::Broker { .. }));
                 let is_row = matches!(ended, Ended::Fatal(ConnectorError::Row { .. }));
                 let settling = async {
                     // The rows before the one that cannot be published are good.

@@ -17,7 +17,6 @@ mod former_owner;
 mod in_flight;
 mod leaving;
 mod opening;
-mod pace;
 mod refusals;
 mod relay;
 mod row;
@@ -153,6 +152,7 @@ impl Connector {
             source: config.source(),
             auto_init: config.auto_init,
             row_bytes_max: config.row_bytes_max,
+            status: config.status.clone(),
         };
         if config.source_options.snapshot == SnapshotMode::Initial {
             let source = SnapshotSource { slot: source, options: Options::new(&config) };

@@ -3,8 +3,6 @@
 //! A refused record spoils the transaction it was sent in, so everything since the last commit is sent again; this
 //! tells which row to treat differently then.
 
-use std::collections::HashMap;
-
 use super::row::RowPosition;
 use crate::lsn::Lsn;
 use crate::progress::Progress;
@@ -21,10 +19,10 @@ pub(super) struct Refusal {
     pub(super) is_final: bool,
 }
 
-/// Refused rows by position.
+/// Refused rows: few, for each one costs a session.
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
-    by_row: HashMap<(Lsn, u64), Refusal>,
+    rows: Vec<(RowPosition, Refusal)>,
     /// The last row of a transaction that was given up because of one of its rows, not known which.
     searched_to: Option<(Lsn, u64)>,
 }
@@ -32,10 +30,19 @@ pub(super) struct Refusals {
 impl Refusals {
     /// Remembers a refused row, or that its substitute was refused.
     pub(super) fn add(&mut self, position: &RowPosition, reason: String) {
-        let row = (position.commit_lsn, position.ordinal);
-        let is_final = self.by_row.contains_key(&row);
-        if self.by_row.len() < REFUSALS_MAX || is_final {
-            self.by_row.insert(row, Refusal { reason, is_final });
+        if let Some((_, known)) = self.rows.iter_mut().find(|(known, _)| is_same(known, position)) {
+            *known = Refusal { reason, is_final: true };
+        } else if self.rows.len() < REFUSALS_MAX {
+            self.rows.push((position.clone(), Refusal { reason, is_final: false }));
+        }
+    }
+
+    /// Takes in a row that was read from its table: each session numbers those anew, so only its id tells which it is.
+    pub(super) fn renumber(&mut self, position: &RowPosition) {
+        for (known, _) in &mut self.rows {
+            if known.id.is_some() && known.id == position.id && known.table == position.table {
+                (known.commit_lsn, known.ordinal) = (position.commit_lsn, position.ordinal);
+            }
         }
     }
 
@@ -51,10 +58,7 @@ impl Refusals {
 
     /// What is known of a row.
     pub(super) fn of(&self, position: &RowPosition) -> Option<&Refusal> {
-        if self.by_row.is_empty() {
-            return None;
-        }
-        self.by_row.get(&(position.commit_lsn, position.ordinal))
+        self.rows.iter().find(|(known, _)| is_same(known, position)).map(|(_, refusal)| refusal)
     }
 
     /// Forgets the rows that are behind us.
@@ -62,8 +66,12 @@ impl Refusals {
         if self.searched_to.is_some_and(|(commit_lsn, ordinal)| progress.covers(commit_lsn, ordinal)) {
             self.searched_to = None;
         }
-        if !self.by_row.is_empty() {
-            self.by_row.retain(|(commit_lsn, ordinal), _| !progress.covers(*commit_lsn, *ordinal));
-        }
+        self.rows.retain(|(row, _)| !progress.covers(row.commit_lsn, row.ordinal));
     }
+}
+
+/// An emitted message is asked about before its id is read.
+fn is_same(known: &RowPosition, row: &RowPosition) -> bool {
+    (known.commit_lsn, known.ordinal, &known.table) == (row.commit_lsn, row.ordinal, &row.table)
+        && (row.id.is_none() || known.id == row.id)
 }

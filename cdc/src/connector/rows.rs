@@ -88,15 +88,17 @@ impl<S: ReplicationSession, P: Publisher> Stream<'_, S, P> {
         if self.is_published(&position, || layout.id_of(row))? {
             return Ok(());
         }
+        // The id as Postgres prints it, by which the row is known again; the header may have it in another form.
+        let position = RowPosition { id: layout.id_of(row), ..position };
+        if self.unit.progress().snapshot.is_some() {
+            self.refusals.renumber(&position);
+        }
         let poison = PoisonContent::Row { layout: &layout, row };
         if let Some(refusal) = self.refusals.of(&position).cloned() {
             return self.poison(position, refusal.reason.into(), poison).await;
         }
         match self.router.route(&layout, row, commit_time_micros.div_euclid(1000)) {
-            // The id as Postgres prints it, by which the row is known again; the header may have it in another form.
-            Ok(event) => {
-                self.publish(event, RowPosition { id: layout.id_of(row), ..position }, commit_time_micros).await
-            }
+            Ok(event) => self.publish(event, position, commit_time_micros).await,
             Err(error) => self.poison(position, error.into(), poison).await,
         }
     }
@@ -193,7 +195,8 @@ impl<S: ReplicationSession, P: Publisher> Stream<'_, S, P> {
             (false, true) => Asked::Fate,
             (false, false) => Asked::Nothing,
         };
-        let sent = self.broker.patiently(SILENCE, self.publisher.send(event, asked)).await;
+        // Pinned here, or it would be copied, record and all, by each future that holds it.
+        let sent = self.broker.patiently(SILENCE, std::pin::pin!(self.publisher.send(event, asked))).await;
         match sent {
             Ok(acknowledgement) => {
                 let split = position.ordinal.is_multiple_of(ROWS_BETWEEN_LOOKS);

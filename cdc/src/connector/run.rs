@@ -4,15 +4,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::ConnectorError;
 use super::former_owner::{self, StreamPlace};
-use super::pace;
 use super::refusals::Refusals;
 use super::relay::Relay;
 use super::stream::{Beginning, Ended, Stream, Via};
 use super::waiting::Waiting;
 use crate::causes;
-use crate::config::{ConnectorConfig, Delivery, OnError};
+use crate::config::{ConnectorConfig, Delivery, OnError, SourceMode};
 use crate::lsn::Lsn;
-use crate::progress::{self, Choices, Progress, SourceName};
+use crate::pace;
+use crate::progress::{self, Choices, Progress, SourceName, StartError};
 use crate::publish::{Cluster, PublishError, Publisher};
 use crate::replication::{ReplicationSession, ReplicationSource, Resume, ServerIdentity};
 use crate::router::Router;
@@ -156,7 +156,13 @@ impl<S: ReplicationSource, C: Cluster> Engine<S, C> {
     ) -> Result<Option<(C::Publisher, Progress)>, ConnectorError> {
         loop {
             let Some((publisher, kept)) = self.connect_publisher(name).await? else { return Ok(None) };
-            let error = match self.published(server, name, kept.as_ref().or(publisher.progress())) {
+            if kept.as_ref().is_some_and(|kept| kept.system_id != server.system_id) {
+                // It writes under the other system's name.
+                publisher.close().await;
+                continue;
+            }
+            let other_system = publisher.other_system().filter(|_| kept.is_none());
+            let error = match self.published(server, name, kept.as_ref().or(publisher.progress()), other_system) {
                 Ok(published) => return Ok(Some((publisher, published))),
                 Err(error) => error,
             };
@@ -174,6 +180,7 @@ impl<S: ReplicationSource, C: Cluster> Engine<S, C> {
         server: &ServerIdentity,
         name: &SourceName,
         progress: Option<&Progress>,
+        other_system: Option<&str>,
     ) -> Result<Progress, ConnectorError> {
         if self.config.delivery == Delivery::AtLeastOnce {
             let end_lsn = self.resume.as_ref().map_or(Lsn::ZERO, |resume| resume.position(server));
@@ -183,6 +190,15 @@ impl<S: ReplicationSource, C: Cluster> Engine<S, C> {
             adopt_slot: self.config.adopt_slot || (progress.is_none() && self.config.slot_start_lsn.is_some()),
             accept_timeline: self.config.accept_timeline,
         };
+        // Who polls finds what another system left behind in its table.
+        if let Some(was) = other_system.filter(|_| self.config.source_options.mode != SourceMode::Polling) {
+            let confirmed = server.slot.confirmed;
+            if choices.adopt_slot || choices.accept_timeline {
+                tracing::warn!(was, %confirmed, "the slot's name was another database system's: going on from the slot, as allowed");
+                return Ok(Progress::up_to(server, confirmed));
+            }
+            return Err(StartError::System { was: was.to_owned(), is: server.system_id.clone(), confirmed }.into());
+        }
         let published = progress::check(server, name, progress, choices)?;
         Ok(if self.diverged.as_ref() == Some(&published) {
             Progress::up_to(server, server.slot.confirmed)

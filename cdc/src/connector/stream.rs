@@ -4,7 +4,7 @@
 //!   event ─▶ rows (route, leave out, send) ─▶ unit ─▶ commit ─▶ in flight ─▶ outcome ─▶ slot
 //! ```
 
-use std::collections::HashSet;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +15,6 @@ use tokio_util::sync::CancellationToken;
 use super::ConnectorError;
 use super::former_owner::StreamPlace;
 use super::in_flight::{Committing, InFlight, Settled};
-use super::pace;
 use super::refusals::Refusals;
 use super::relay::Relay;
 use super::row::RowPosition;
@@ -26,6 +25,7 @@ use super::unit::{Reached, Unit};
 use super::waiting::Waiting;
 use crate::config::{ConnectorConfig, Delivery, OnError};
 use crate::lsn::Lsn;
+use crate::pace;
 use crate::progress::{Overlap, Progress};
 use crate::publish::{PublishError, Publisher};
 use crate::replication::{ReplicationError, ReplicationEvent, ReplicationSession};
@@ -60,7 +60,7 @@ pub(super) struct Stream<'a, S, P: Publisher> {
     pub(super) session: S,
     pub(super) publisher: &'a mut P,
     pub(super) tables: Tables,
-    pub(super) known_topics: HashSet<Arc<str>>,
+    pub(super) known_topics: BTreeSet<Arc<str>>,
     /// The transaction being received.
     pub(super) transaction: Option<OpenTransaction>,
     pub(super) in_flight: InFlight<P::Acknowledgement, P::Outcome>,
@@ -75,7 +75,7 @@ pub(super) struct Stream<'a, S, P: Publisher> {
     committed: Progress,
     pub(super) broker: &'a mut Waiting,
     has_delivered: bool,
-    /// Records that the unit counts may never have been handed to the publisher.
+    /// Records that the unit's progress covers were refused, or may never have been handed to the publisher.
     pub(super) is_torn: bool,
     /// Since when, as far as was noticed, something has been in flight without any news of it.
     waits_since: Option<Instant>,
@@ -114,7 +114,7 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
             publisher,
             broker,
             tables: Tables::new(via.config),
-            known_topics: HashSet::new(),
+            known_topics: BTreeSet::new(),
             transaction: None,
             in_flight: InFlight::new(via.config.bytes_in_flight_max),
             unit: Unit::new(published.clone(), via.config.commit_interval),
@@ -196,10 +196,7 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
         for _ in 0..EVENTS_AT_ONCE {
             let Some(event) = next else { break };
             self.handle(event.map_err(Ended::Session)?).await?;
-            next = match self.in_flight.has_room() {
-                true => tokio::task::unconstrained(self.session.next()).now_or_never(),
-                false => None,
-            };
+            next = if self.in_flight.has_room() { self.session.next_now() } else { None };
         }
         if let Some(event) = next {
             self.handle(event.map_err(Ended::Session)?).await?;
@@ -226,10 +223,12 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
     async fn tick(&mut self) -> Result<(), Ended> {
         self.notice_silence();
         self.config.status.set_server_lsn(self.session.server_lsn());
-        self.config.status.set_retained(self.session.retained_bytes());
         let now = Instant::now();
         if self.unit.is_due(now, self.in_flight.commits()) || self.unit.is_idle_due(now) {
             self.commit().await?;
+        } else if self.transaction.is_some() {
+            // Postgres may stall in the middle of one: rows kept for its commit would look like the broker's silence.
+            self.broker.patiently(SILENCE, self.publisher.flush()).await.map_err(Ended::Publisher)?;
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! The tables a session has described: outbox tables with their layout, and others that are passed over.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use super::ConnectorError;
@@ -16,7 +16,7 @@ const TABLES_MAX: usize = 10_000;
 pub(super) struct Tables {
     included: HashSet<TableName>,
     invalid_operation: InvalidOperation,
-    by_id: HashMap<u32, Table>,
+    by_id: BTreeMap<u32, Table>,
     said: HashSet<(u32, Operation)>,
 }
 
@@ -33,7 +33,7 @@ impl Tables {
         Tables {
             included: config.tables.iter().cloned().collect(),
             invalid_operation: config.router.invalid_operation,
-            by_id: HashMap::new(),
+            by_id: BTreeMap::new(),
             said: HashSet::new(),
         }
     }

@@ -1,16 +1,16 @@
 //! A connector on a thread of its own.
 //!
 //! Reading, routing and sending follow one another for every row, so that more threads would only wake each other; and
-//! a thread that nobody else shares may rest between two looks at its sockets ([`super::pace`]).
+//! a thread that nobody else shares may rest between two looks at its sockets ([`crate::pace`]).
 
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
-use super::pace;
 use super::{Connector, ConnectorError};
 use crate::config::ConnectorConfig;
+use crate::pace;
 
 /// [`Connector::run_on_thread`].
 pub(super) async fn run(config: ConnectorConfig, cancelled: CancellationToken) -> Result<(), ConnectorError> {

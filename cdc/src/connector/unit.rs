@@ -20,7 +20,7 @@ const BYTES_MAX: usize = 8 * 1024 * 1024;
 const BUSY_TIME: Duration = Duration::from_millis(10);
 /// And after this time while far behind: rows that waited longer than that in the server's log lose little by it, and
 /// each commit costs as much as hundreds of them.
-const BEHIND_TIME: Duration = Duration::from_millis(50);
+const BEHIND_TIME: Duration = Duration::from_millis(200);
 /// Rows in a unit from which on more are sure to come: as many as arrive, while one unit is committed, only at many
 /// thousand a second.
 const BUSY_ROWS: u64 = 100;

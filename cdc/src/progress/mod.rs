@@ -27,6 +27,8 @@ pub(crate) use record::encode;
 pub use start::StartError;
 pub(crate) use start::{Choices, check};
 
+const TOPIC_PREFIX: &str = "__pillion-progress-";
+
 /// Whose progress it is: one replication slot of one database cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct SourceName {
@@ -45,7 +47,13 @@ impl SourceName {
     /// The topic that holds its progress. Each slot has one of its own: an open transaction of another slot's would
     /// keep our last record from readers of committed ones.
     pub fn progress_topic(&self) -> String {
-        format!("__pillion-progress-{}-{}", self.system_id, self.slot)
+        format!("{TOPIC_PREFIX}{}-{}", self.system_id, self.slot)
+    }
+
+    /// The database system whose progress `topic` holds, if it is another one's under this slot's name.
+    pub(crate) fn other_system<'t>(&self, topic: &'t str) -> Option<&'t str> {
+        let (system_id, slot) = topic.strip_prefix(TOPIC_PREFIX)?.split_once('-')?;
+        (slot == self.slot && system_id != self.system_id).then_some(system_id)
     }
 }
 

@@ -81,7 +81,7 @@ pub enum StartError {
     },
     /// Another database altogether.
     #[error(
-        "the progress record is of database system {was}, and the server is {is}; use another slot.name, or start once with --accept-timeline (accept.timeline=true) to go on from the slot's position {confirmed}"
+        "a slot of this name was published from database system {was}, and the server is {is}: if this one took the other's place (an upgrade, a restored dump), rows that the other had left are in no stream, publish them from the table (pillion outbox republish), then start once with --accept-timeline (accept.timeline=true) to go on from the slot's position {confirmed}; if the two have nothing to do with each other, start so too (a slot.name of its own spares the next database this question)"
     )]
     System {
         /// The progress record's.

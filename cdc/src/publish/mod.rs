@@ -94,6 +94,11 @@ pub trait Publisher: Send + Sync {
     /// The last progress committed before this publisher was made; `None` where there is none.
     fn progress(&self) -> Option<&Progress>;
 
+    /// Where there is no progress: another database system that has published here under the slot's name.
+    fn other_system(&self) -> Option<&str> {
+        None
+    }
+
     /// Makes the topic if it is missing.
     ///
     /// # Errors

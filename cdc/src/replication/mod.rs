@@ -14,6 +14,7 @@ mod watchdog;
 use std::future::Future;
 use std::io;
 
+use futures_util::FutureExt;
 use thiserror::Error;
 
 use crate::checks::CheckFailure;
@@ -118,14 +119,14 @@ pub(crate) trait ReplicationSession: Send {
     /// The session is over. [`ReplicationError::Lost`] also when the server ended it in order.
     fn next(&mut self) -> impl Future<Output = Result<ReplicationEvent, ReplicationError>> + Send;
 
+    /// [`next`](Self::next) without waiting; `None` does not mean that `next` would wait.
+    fn next_now(&mut self) -> Option<Result<ReplicationEvent, ReplicationError>> {
+        tokio::task::unconstrained(self.next()).now_or_never()
+    }
+
     /// Lets the server forget everything before `lsn`. Sent with the next status, within a second; a position before
     /// an earlier one changes nothing.
     fn confirm(&self, lsn: Lsn);
-
-    /// Bytes of log the server keeps because of us, when it last said so; 0 where it keeps none.
-    fn retained_bytes(&self) -> u64 {
-        0
-    }
 
     /// Where the row that came last stands in the server's log; the end of all logs where that is not known. Rows that
     /// one COPY wrote share it.

@@ -15,6 +15,7 @@ use crate::outbox::{self, Source};
 use crate::pgoutput::Message;
 use crate::postgres_url::PostgresUrl;
 use crate::progress::Progress;
+use crate::status::Status;
 use crate::walsender::{WalStream, Walsender};
 
 /// For each step up to the server's acceptance of START_REPLICATION. Starting can take long when the slot's position
@@ -32,6 +33,8 @@ pub(crate) struct PostgresSource {
     pub(crate) auto_init: bool,
     /// `max.row.bytes`.
     pub(crate) row_bytes_max: usize,
+    /// Told what the slot holds back, also while no row is read.
+    pub(crate) status: Status,
 }
 
 /// An open stream and its watchdog.
@@ -64,7 +67,8 @@ impl ReplicationSource for PostgresSource {
         let identity = ServerIdentity { slot, ..identity };
         // A slot that goes missing from now on has taken rows with it: a new one would hide that.
         self.auto_init = false;
-        let watchdog = Watchdog::start(self.url.clone(), control, self.source.clone());
+        self.status.set_confirmed(slot.confirmed);
+        let watchdog = Watchdog::start(self.url.clone(), control, self.source.clone(), self.status.clone());
         Ok((identity, PostgresSession { stream, watchdog, message_lsn: Lsn::ZERO, received_lsn: Lsn::ZERO }))
     }
 
@@ -154,15 +158,9 @@ fn ancestors(history: &str) -> Vec<(u32, Lsn)> {
     history.lines().filter_map(ancestor).collect()
 }
 
-impl ReplicationSession for PostgresSession {
-    fn resume_at(&mut self, _progress: &Progress) {}
-
-    async fn next(&mut self) -> Result<ReplicationEvent, ReplicationError> {
-        let (position, event) = tokio::select! {
-            biased;
-            received = self.stream.next() => received?,
-            reason = self.watchdog.barked() => return Err(ReplicationError::Lost(reason.into())),
-        };
+impl PostgresSession {
+    /// The event, with its position kept.
+    fn noted(&mut self, (position, event): (Lsn, ReplicationEvent)) -> ReplicationEvent {
         // A transaction's beginning has the position of its first row, and its end perhaps that of another's row.
         if !matches!(
             event,
@@ -172,15 +170,27 @@ impl ReplicationSession for PostgresSession {
             self.message_lsn = position;
         }
         self.received_lsn = self.received_lsn.max(position);
-        Ok(event)
+        event
+    }
+}
+
+impl ReplicationSession for PostgresSession {
+    fn resume_at(&mut self, _progress: &Progress) {}
+
+    async fn next(&mut self) -> Result<ReplicationEvent, ReplicationError> {
+        tokio::select! {
+            biased;
+            received = self.stream.next() => Ok(self.noted(received?)),
+            reason = self.watchdog.barked() => Err(ReplicationError::Lost(reason.into())),
+        }
+    }
+
+    fn next_now(&mut self) -> Option<Result<ReplicationEvent, ReplicationError>> {
+        self.stream.buffered().map(|received| Ok(self.noted(received)))
     }
 
     fn confirm(&self, lsn: Lsn) {
         self.stream.confirm(lsn);
-    }
-
-    fn retained_bytes(&self) -> u64 {
-        self.watchdog.retained_bytes()
     }
 
     fn row_lsn(&self) -> Lsn {

@@ -16,6 +16,8 @@ use crate::progress::Progress;
 pub(crate) enum Step {
     /// It says this.
     Event(ReplicationEvent),
+    /// It says nothing for a moment.
+    Pause,
     /// It fails so.
     Fail(ReplicationError),
 }
@@ -76,13 +78,17 @@ impl ReplicationSession for ScriptedSession {
     fn resume_at(&mut self, _progress: &Progress) {}
 
     async fn next(&mut self) -> Result<ReplicationEvent, ReplicationError> {
+        while let Some(Step::Pause) = self.steps.front() {
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+            self.steps.pop_front();
+        }
         match self.steps.pop_front() {
             Some(Step::Event(event)) => {
                 self.rows += u64::from(matches!(&event, ReplicationEvent::Message(Message::Insert { .. })));
                 Ok(event)
             }
             Some(Step::Fail(error)) => Err(error),
-            None => std::future::pending().await,
+            Some(Step::Pause) | None => std::future::pending().await,
         }
     }
 

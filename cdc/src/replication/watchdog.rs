@@ -16,6 +16,7 @@ use crate::control::{Control, ControlError};
 use crate::lsn::Lsn;
 use crate::outbox::Source;
 use crate::postgres_url::PostgresUrl;
+use crate::status::Status;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -31,16 +32,15 @@ pub(super) struct Watchdog {
 }
 
 /// What the server said last.
-#[derive(Default)]
 struct Seen {
     server_lsn: AtomicU64,
-    retained_bytes: AtomicU64,
+    status: Status,
 }
 
 impl Watchdog {
     /// Goes on with a connection that is there, and makes new ones to `url`.
-    pub(super) fn start(url: PostgresUrl, control: Control, source: Source) -> Watchdog {
-        let seen = Arc::new(Seen::default());
+    pub(super) fn start(url: PostgresUrl, control: Control, source: Source, status: Status) -> Watchdog {
+        let seen = Arc::new(Seen { server_lsn: AtomicU64::new(0), status });
         let (bark, reason) = watch::channel(None);
         let task = tokio::spawn(watch_server(url, control, source, Arc::clone(&seen), bark));
         Watchdog { task, seen, reason }
@@ -57,11 +57,6 @@ impl Watchdog {
     /// The server's position as of the last answer.
     pub(super) fn server_lsn(&self) -> Lsn {
         Lsn::new(self.seen.server_lsn.load(Ordering::Relaxed))
-    }
-
-    /// Bytes of log that the server keeps for the slot, as of the last answer.
-    pub(super) fn retained_bytes(&self) -> u64 {
-        self.seen.retained_bytes.load(Ordering::Relaxed)
     }
 
     /// Ends the task and waits for its end.
@@ -92,7 +87,8 @@ async fn watch_server(
                 seen.server_lsn.store(server_lsn.as_u64(), Ordering::Relaxed);
                 let restart = state.as_ref().and_then(|state| state.restart);
                 let retained_bytes = restart.map_or(0, |restart| server_lsn.bytes_since(restart));
-                seen.retained_bytes.store(retained_bytes, Ordering::Relaxed);
+                seen.status.set_server_lsn(server_lsn);
+                seen.status.set_retained(retained_bytes);
                 let limited = state.and_then(|state| state.safe_wal_bytes);
                 if let Some(reason) = warning.of(retained_bytes, limited) {
                     tracing::warn!(slot = source.slot, retained_bytes, "{reason}");

@@ -53,12 +53,10 @@ impl OutboxEvent {
 
     /// [`record_headers`](Self::record_headers) of an event whose headers are not needed any more.
     pub fn take_record_headers(&mut self) -> Vec<Header> {
-        if self.trace.is_none() {
-            return std::mem::take(&mut self.headers);
-        }
-        let mut headers = Vec::with_capacity(self.headers.len() + 3);
+        let mut headers = std::mem::take(&mut self.headers);
+        let own = headers.len();
         self.push_trace(&mut headers);
-        headers.append(&mut self.headers);
+        headers.rotate_left(own);
         headers
     }
 

@@ -16,7 +16,8 @@ impl Router {
         let route_by = fields.route_by.ok_or(RouteError::NoRoute)?;
         let topic = self.topic.topic(route_by.utf8("routing column")?)?;
         let id = fields.id.ok_or(RouteError::NoId)?;
-        let mut headers = Vec::with_capacity(1 + fields.additional.len());
+        // With room for `traceparent`.
+        let mut headers = Vec::with_capacity(2 + fields.additional.len());
         headers.push(Header { key: self.id_header.clone(), value: Some(id.header()?) });
         let mut partition = None;
         for placed in &fields.additional {

@@ -1,7 +1,7 @@
 //! The topic's name: `route.topic.regex` and `route.topic.replacement`, with the meaning they have in Java, where
 //! Debezium's configurations come from.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -52,7 +52,7 @@ pub(super) struct TopicRoute {
     regexes: Option<Regexes>,
     replacement: Vec<Part>,
     /// Topics by value: few, and the same again and again. Values are no longer than a topic's name can be.
-    remembered: Mutex<HashMap<Box<str>, Arc<str>>>,
+    remembered: Mutex<BTreeMap<Box<str>, Arc<str>>>,
 }
 
 #[derive(Debug)]

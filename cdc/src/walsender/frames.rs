@@ -5,9 +5,9 @@ use std::io;
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadHalf, Take};
 
-use crate::refusal;
 use crate::replication::ReplicationError;
 use crate::tls::Socket;
+use crate::{pace, refusal};
 
 pub(super) const AUTHENTICATION: u8 = b'R';
 pub(super) const COPY_BOTH: u8 = b'W';
@@ -94,7 +94,10 @@ impl FrameReader {
         }
         match self.socket.read_buf(&mut self.buffer).await? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
-            _ => Ok(()),
+            bytes => {
+                pace::received(bytes);
+                Ok(())
+            }
         }
     }
 

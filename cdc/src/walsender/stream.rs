@@ -68,6 +68,11 @@ impl WalStream {
         WalStream { batch: Vec::new().into_iter(), batches, status, _tasks: tasks }
     }
 
+    /// The next event, if it came with the last.
+    pub(crate) fn buffered(&mut self) -> Option<Placed> {
+        self.batch.next()
+    }
+
     /// The next event; dropping the future loses none.
     ///
     /// # Errors
@@ -104,9 +109,11 @@ struct Reader {
 
 impl Reader {
     async fn run(mut self, batches: mpsc::Sender<Result<Vec<Placed>, ReplicationError>>) {
+        let mut last_length = 0;
         while let Ok(room) = batches.reserve().await {
-            let mut batch = Vec::new();
+            let mut batch = Vec::with_capacity(last_length);
             let read = self.read(&mut batch).await;
+            last_length = batch.len();
             room.send(Ok(batch));
             if let Err(error) = read {
                 let _ = batches.send(Err(error)).await;

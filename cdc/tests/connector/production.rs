@@ -152,3 +152,18 @@ async fn a_stream_that_the_server_gave_up_for_silence_names_the_setting() -> Res
     running.stop().await?;
     Ok(())
 }
+
+#[tokio::test]
+async fn the_log_that_the_slot_holds_back_is_told_while_there_is_no_broker() -> Result<()> {
+    let server = Server::start().await?;
+    let config = crate::config(&server);
+    let status = config.status.clone();
+    let cancelled = tokio_util::sync::CancellationToken::new();
+    let task = tokio::spawn(pillion_cdc::Connector::run(config, cancelled.clone()));
+    crate::until("the slot", || status.snapshot().state == pillion_cdc::State::WaitingForBroker).await;
+    let busy = "CREATE TABLE busy AS SELECT repeat('x', 500) FROM generate_series(1, 4000)";
+    server.connect().await?.batch_execute(busy).await?;
+    crate::until("the lag", || status.snapshot().lag_bytes.min(status.snapshot().retained_bytes) > 2_000_000).await;
+    cancelled.cancel();
+    Ok(task.await??)
+}

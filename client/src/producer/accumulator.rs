@@ -6,7 +6,7 @@
 
 mod transactions;
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -49,7 +49,7 @@ struct Partition {
 #[derive(Debug)]
 pub(super) struct Accumulator {
     settings: Settings,
-    topics: HashMap<Arc<str>, TopicQueue>,
+    topics: BTreeMap<Arc<str>, TopicQueue>,
     partitions: Vec<Partition>,
     /// Partitions with batches to send; the one served last stands last.
     active: VecDeque<usize>,
@@ -67,7 +67,7 @@ impl Accumulator {
     pub(super) fn new(settings: Settings) -> Self {
         Self {
             settings,
-            topics: HashMap::new(),
+            topics: BTreeMap::new(),
             partitions: Vec::new(),
             active: VecDeque::new(),
             in_flight: HashMap::new(),

@@ -114,6 +114,10 @@ impl Driver {
                 number = ready(&mut self.settling) => Happened::Settled(number),
                 answer = ready(&mut self.asking) => Happened::Answered(answer),
             };
+            // A shutdown settles records too, by failing them: that is no reason to commit.
+            if cancelled.is_cancelled() {
+                break;
+            }
             while let Ok(command) = self.commands.try_recv() {
                 self.take(command);
             }

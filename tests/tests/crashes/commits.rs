@@ -1,8 +1,9 @@
 //! The connector is killed, or cut off, around the end of a Kafka transaction.
 
 use anyhow::Result;
-use pillion_tests::proxy::{END_TXN, Fault, Proxy};
-use pillion_tests::waiting::wait_for;
+use pillion_tests::ledger::Breach;
+use pillion_tests::proxy::{END_TXN, Fault, PRODUCE, Proxy};
+use pillion_tests::waiting::{PATIENCE, wait_for};
 
 use crate::scene::{Scene, connector, wait_for_slot};
 
@@ -59,13 +60,35 @@ async fn killed_between_commit_and_confirmation_nothing_is_published_again() -> 
     scene.events_arrive(200).await?;
 
     proxy.hold_requests(true);
-    let before = scene.confirmed().await?;
-    scene.events_arrive(200).await?;
-    assert_eq!(scene.confirmed().await?, before, "Postgres must not have heard of what was published");
+    // A status may be on its way, but none that speaks of what is written from here on.
+    let end = "SELECT (pg_current_wal_lsn() - '0/0')::bigint, (SELECT count(*) FROM outbox)";
+    let end = scene.postgres.connect().await?.query_one(end, &[]).await?;
+    let (before, rows) = (end.get::<_, i64>(0).cast_unsigned(), usize::try_from(end.get::<_, i64>(1))?);
+    scene.events_arrive(rows + 200 - scene.reader.ledger.count()).await?;
+    assert!(scene.confirmed().await? <= before, "Postgres must not have heard of what was published");
     scene.kill_connector().await?;
     proxy.cut();
     scene.restart_connector()?;
     wait_for("the slot to be confirmed again", || async { Ok((scene.confirmed().await? > before).then_some(())) })
         .await?;
     scene.end().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn at_least_once_a_kill_repeats_rows_and_loses_none() -> Result<()> {
+    let mut scene = Scene::set().await?;
+    scene.connector.terminate().await?;
+    for fault in [Fault::Hold, Fault::LoseAnswer] {
+        let trap = scene.broker.proxy.trap(PRODUCE, 20, fault);
+        scene.restart_connector_with(&["delivery=at-least-once"])?;
+        trap.sprung().await;
+        scene.kill_connector().await?;
+    }
+    scene.restart_connector_with(&["delivery=at-least-once"])?;
+    scene.writers.more(100).await?;
+    let rows = scene.writers.stop().await?;
+    scene.reader.read_all(&rows, PATIENCE).await?;
+    let breaches = scene.reader.ledger.audit(&rows);
+    assert!(breaches.iter().all(|breach| matches!(breach, Breach::Repeated(_))), "{breaches:?}");
+    Ok(())
 }

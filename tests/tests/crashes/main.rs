@@ -10,6 +10,7 @@ mod database;
 mod disk_full;
 mod production;
 mod progress;
+mod refusals;
 mod scene;
 mod sources;
 mod standby;

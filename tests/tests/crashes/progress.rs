@@ -1,12 +1,12 @@
 //! The progress topic is gone, or the slot is: what one of the two says is not what the other one does.
 
-use anyhow::{Result, ensure};
-use pillion_tests::program;
+use anyhow::Result;
+use pillion_test_postgres::Server;
 use pillion_tests::reader::{Reader, TOPIC};
 use pillion_tests::waiting::wait_for;
 use tokio_postgres::Client;
 
-use crate::scene::Scene;
+use crate::scene::{Scene, pillion};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_progress_topic_halts_the_connector_until_it_may_adopt_the_slot() -> Result<()> {
@@ -64,15 +64,30 @@ async fn partitions_added_while_the_connector_is_stopped_are_used_from_its_next_
     scene.end().await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn another_database_system_under_the_slots_name_halts_the_connector_until_it_is_accepted() -> Result<()> {
+    let mut scene = Scene::set().await?;
+    scene.pause_writers().await?;
+    scene.kill_connector().await?;
+    scene.postgres = Server::start().await?;
+    // The first attempt leaves a slot and an empty progress topic: neither makes the second one right.
+    for _ in 0..2 {
+        scene.restart_connector()?;
+        let (status, log) = (scene.connector.ended().await?, scene.connector.log());
+        assert!(!status.success() && log.contains("database system") && log.contains("accept.timeline"), "{log}");
+    }
+    scene.reader.ledger = Default::default();
+    scene.resume_writers();
+    scene.restart_connector_with(&["accept.timeline=true"])?;
+    scene.events_arrive(50).await?;
+    scene.kill_connector().await?;
+    scene.restart_connector()?;
+    scene.end().await
+}
+
 /// Once the server has noticed that nobody streams from it any more.
 async fn drop_slot(client: &Client) -> Result<()> {
     let drop =
         "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE NOT active AND NOT temporary";
     wait_for("the slot to be free", || async { Ok((client.execute(drop, &[]).await? == 1).then_some(())) }).await
-}
-
-async fn pillion(arguments: &[&str]) -> Result<String> {
-    let output = program::command("pillion")?.args(arguments).output().await?;
-    ensure!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(String::from_utf8(output.stdout)?)
 }

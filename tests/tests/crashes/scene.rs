@@ -157,3 +157,10 @@ pub(crate) async fn wait_for_slot(postgres: &Server) -> Result<()> {
     })
     .await
 }
+
+/// What a command prints.
+pub(crate) async fn pillion(arguments: &[&str]) -> Result<String> {
+    let output = program::command("pillion")?.args(arguments).output().await?;
+    anyhow::ensure!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+    Ok(String::from_utf8(output.stdout)?)
+}

@@ -2,12 +2,13 @@
 
 use anyhow::{Context, Result, ensure};
 use pillion_test_postgres::Server;
+use pillion_tests::cluster::{Cluster, Kind};
 use pillion_tests::program::{self, Program};
 use pillion_tests::waiting::wait_for;
 use serde_json::Value;
 
 use super::consumed::{group_member, read_until};
-use super::sidecar::{Broker, connector};
+use super::sidecar::connector;
 
 /// Runs one of the commands about this database and broker.
 async fn pillion(postgres: &Server, broker: &str, arguments: &[&str]) -> Result<(bool, String, String)> {
@@ -28,8 +29,8 @@ async fn json(postgres: &Server, broker: &str, arguments: &[&str]) -> Result<Val
 async fn an_outbox_is_looked_at_pruned_and_published_again() -> Result<()> {
     let postgres = Server::start().await?;
     let client = postgres.connect().await?;
-    let mut broker = Broker::start(&[]).await?;
-    let address = broker.address().to_owned();
+    let mut broker = Cluster::start(&Kind::first()?).await?;
+    let address = broker.address();
 
     let before = json(&postgres, &address, &["doctor", "--json"]).await?;
     ensure!(before["ready"] == false, "{before}");
@@ -82,10 +83,10 @@ async fn an_outbox_is_looked_at_pruned_and_published_again() -> Result<()> {
     ensure!(!is_done && stderr.contains("stop that connector first"), "{stderr}");
     relay.terminate().await?;
     // The cluster's volume is gone.
-    broker = Broker::start(&[]).await?;
-    let (is_done, stdout, stderr) = pillion(&postgres, broker.address(), &republish).await?;
+    broker = Cluster::start(&Kind::first()?).await?;
+    let (is_done, stdout, stderr) = pillion(&postgres, &broker.address(), &republish).await?;
     ensure!(is_done && stdout.contains("outbox.event.order: 1 records"), "{stdout}{stderr}");
-    let reader = group_member(broker.address(), "reader", &["outbox.event.order"])?;
+    let reader = group_member(&broker.address(), "reader", &["outbox.event.order"])?;
     let read = read_until(&reader, |read| !read.is_empty()).await?;
     ensure!(read[0].header("id") == Some("00000000-0000-0000-0000-000000000003"), "{read:?}");
     Ok(())
@@ -94,8 +95,8 @@ async fn an_outbox_is_looked_at_pruned_and_published_again() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_doctor_says_what_is_wrong_with_the_cluster_and_leaves_no_topic_there() -> Result<()> {
     let postgres = Server::start().await?;
-    let mut broker = Broker::start(&[]).await?;
-    let address = broker.address().to_owned();
+    let mut broker = Cluster::start(&Kind::first()?).await?;
+    let address = broker.address();
     let init = ["outbox", "init", "--apply"];
     let mut command = program::command("pillion")?;
     let output = command.args(init).args(["--postgres", &postgres.url()]).output().await?;
@@ -114,7 +115,7 @@ async fn the_doctor_says_what_is_wrong_with_the_cluster_and_leaves_no_topic_ther
     let topics = String::from_utf8(topics.stdout)?;
     ensure!(!topics.contains("doctor"), "{topics}");
 
-    broker.program.kill().await?;
+    broker.kill().await?;
     let (is_well, stdout, stderr) = pillion(&postgres, &address, &["doctor"]).await?;
     let is_named = stdout.contains(&format!("no broker at {address}")) && stdout.contains("check bootstrap.servers");
     ensure!(!is_well && is_named && stderr.contains("one check failed"), "{stdout}{stderr}");
@@ -124,8 +125,8 @@ async fn the_doctor_says_what_is_wrong_with_the_cluster_and_leaves_no_topic_ther
 #[tokio::test(flavor = "multi_thread")]
 async fn pruning_every_second_goes_on_over_what_fails_until_it_is_told_to_stop() -> Result<()> {
     let mut postgres = Server::start().await?;
-    let broker = Broker::start(&[]).await?;
-    let relay = Program::start_silent("pillion cdc", connector(&postgres, broker.address(), &[])?)?;
+    let broker = Cluster::start(&Kind::first()?).await?;
+    let relay = Program::start_silent("pillion cdc", connector(&postgres, &broker.address(), &[])?)?;
     let mut command = program::command("pillion")?;
     command.args(["outbox", "prune", "--older-than", "1d", "--every", "1s", "--postgres", &postgres.url()]);
     // The table and the slot may not be there yet: that is said, and tried again.

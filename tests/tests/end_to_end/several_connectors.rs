@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, Result};
 use pillion_test_postgres::Server;
+use pillion_tests::cluster::{Cluster, Kind};
 use pillion_tests::program::{self, Program};
 use pillion_tests::waiting::wait_for;
 use tokio_postgres::{Client, NoTls};
 
 use super::consumed::{Consumed, group_member, read_until};
-use super::sidecar::Broker;
 
 async fn connect(postgres: &Server, database: &str) -> Result<Client> {
     let (client, connection) = tokio_postgres::connect(&url(postgres, database), NoTls).await?;
@@ -53,9 +53,9 @@ async fn one_process_relays_the_outboxes_of_two_databases_and_two_schemas_with_a
     let shop = postgres.connect().await?;
     shop.batch_execute("CREATE DATABASE bank").await?;
     let bank = connect(&postgres, "bank").await?;
-    let broker = Broker::start(&[]).await?;
+    let broker = Cluster::start(&Kind::first()?).await?;
     let file = tempfile::NamedTempFile::new()?;
-    std::fs::write(file.path(), configuration(&postgres, broker.address()))?;
+    std::fs::write(file.path(), configuration(&postgres, &broker.address()))?;
     let mut command = program::command("pillion")?;
     command.arg("cdc").arg("--config").arg(file.path());
     let mut connectors = Program::start_silent("pillion cdc", command)?;
@@ -68,7 +68,7 @@ async fn one_process_relays_the_outboxes_of_two_databases_and_two_schemas_with_a
     insert(&shop, "stock.outbox", "stock").await?;
     insert(&bank, "public.outbox", "payment").await?;
     let topics = ["outbox.event.order", "outbox.event.stock", "outbox.event.payment"];
-    let reader = group_member(broker.address(), "reader", &topics)?;
+    let reader = group_member(&broker.address(), "reader", &topics)?;
     // Each place of the log once: a topic that appears later rebalances the group, which then reads from the beginning.
     let places = |records: &[Consumed]| -> BTreeSet<(String, i32, i64, Option<String>)> {
         let place = |one: &Consumed| (one.topic.clone(), one.partition, one.offset, one.key.clone());

@@ -4,9 +4,10 @@ use super::{Running, begin, commit, keepalive, lost, relation, row, row_of, star
 use crate::config::{Delivery, OnError};
 use crate::connector::ConnectorError;
 use crate::lsn::Lsn;
+use crate::publish::PublishError;
 use crate::publish::scripted::{CommitVerdict, Verdict};
-use crate::replication::ReplicationError;
 use crate::replication::scripted::Step;
+use crate::replication::{ReplicationError, ReplicationEvent};
 
 type Sessions = Vec<Result<Vec<Step>, ReplicationError>>;
 
@@ -73,6 +74,26 @@ async fn stopped_while_records_are_handed_over_commits_none_of_them() {
     running.stop().await.unwrap();
     assert_eq!(*cluster.progress.lock(), None, "rows that may not have been sent would count as published");
     assert!(cluster.stored.lock().is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn behind_a_commit_that_is_refused_nothing_is_committed_or_confirmed() {
+    let steps =
+        vec![relation(), begin(10), row("a"), commit(10), Step::Pause, begin(20), row_of("other", "b"), commit(20)];
+    let mut running = exactly_once(vec![Ok(steps)], &[], &[CommitVerdict::Hold], OnError::Stop);
+    running.until(|running| running.cluster.topics.lock().len() == 2).await;
+    let outcome = running.cluster.held_commits.lock().pop_front().unwrap();
+    outcome.send(Err(PublishError::Refused("not authorized".into()))).unwrap();
+    assert!(matches!((&mut running.task).await.unwrap(), Err(ConnectorError::Broker { .. })));
+    assert_eq!(*running.cluster.commits.lock(), [1], "the progress of b would cover a");
+    assert_eq!(running.confirmed(), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn rows_of_a_transaction_in_which_postgres_stalls_are_handed_on() {
+    let running = exactly_once(vec![Ok(vec![relation(), begin(10), row("a")])], &[], &[], OnError::Stop);
+    running.until(|running| *running.cluster.flushes.lock() > 0).await;
+    assert!(running.cluster.commits.lock().is_empty());
 }
 
 #[tokio::test(start_paused = true)]
@@ -244,6 +265,21 @@ async fn rows_no_record_can_be_made_of_go_to_the_dead_letter_topic_in_their_plac
     assert_eq!(progress(&running), Some((10, 3, 11)));
     assert_eq!(running.config.status.snapshot().dead_letters, 1);
     running.stop().await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_row_that_was_polled_is_known_again_wherever_it_stands() {
+    let window = |lsn, ids: &[&str]| {
+        let before = [Step::Event(ReplicationEvent::Snapshot(Some("window".into()))), relation(), begin(lsn)];
+        Ok(before.into_iter().chain(ids.iter().map(|id| row(id))).chain([commit(lsn)]).collect())
+    };
+    for lsn in [10, 20] {
+        let sessions =
+            vec![window(10, &["a", "b", "c"]), window(10, &["a", "b", "c"]), window(lsn, &["late", "a", "b", "c"])];
+        let running = exactly_once(sessions, &B_IS_REFUSED_TWICE, &[], OnError::Skip);
+        running.until(|running| running.confirmed() == Some(lsn + 1)).await;
+        assert_eq!(running.stored(), ["late", "a", "c"]);
+    }
 }
 
 /// Once to find out that a row is refused, once to find out which, once more to go on.

@@ -65,9 +65,9 @@ async fn many_rows_of_a_backlog_wait_longer_and_a_few_do_not() {
     for commit_lsn in 1..=100 {
         add_transaction(&mut unit, commit_lsn * 10, 100);
     }
-    assert_eq!(unit.ready_at(0), Some(now + Duration::from_millis(50)));
-    assert!(!unit.is_due(now + Duration::from_millis(49), 0));
-    assert!(unit.is_due(now + Duration::from_millis(50), 0));
+    assert_eq!(unit.ready_at(0), Some(now + Duration::from_millis(200)));
+    assert!(!unit.is_due(now + Duration::from_millis(199), 0));
+    assert!(unit.is_due(now + Duration::from_millis(200), 0));
     unit.set_behind(false);
     assert!(unit.is_due(now + Duration::from_millis(10), 0), "the end of the backlog");
 }

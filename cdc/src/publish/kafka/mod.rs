@@ -111,6 +111,13 @@ impl Publisher for KafkaPublisher {
         }
     }
 
+    fn other_system(&self) -> Option<&str> {
+        match &self.producer {
+            KafkaProducer::Idempotent(_) => None,
+            KafkaProducer::Transactional(transactions) => transactions.other_system.as_deref(),
+        }
+    }
+
     async fn ensure_topic(&mut self, topic: &str) -> Result<(), PublishError> {
         self.topics.ensure(topic).await
     }

@@ -5,6 +5,7 @@ use pillion_client::{Admin, ErrorCode, NewTopic};
 use super::CREATE_TIMEOUT;
 use super::errors::of_admin;
 use crate::config::ConnectorConfig;
+use crate::progress::SourceName;
 use crate::publish::PublishError;
 use crate::topic_creation::{TopicCreation, TopicSettings};
 
@@ -50,6 +51,15 @@ impl Topics {
             ..NewTopic::new(topic)
         })
         .await
+    }
+
+    /// Another database system that has a progress topic under the name of `source`'s slot.
+    ///
+    /// # Errors
+    /// [`PublishError`].
+    pub(super) async fn other_system(&self, source: &SourceName) -> Result<Option<String>, PublishError> {
+        let topics = self.admin.list_topics().await.map_err(of_admin)?;
+        Ok(topics.iter().find_map(|topic| source.other_system(&topic.name)).map(str::to_owned))
     }
 
     async fn make(&self, wanted: NewTopic) -> Result<(), PublishError> {

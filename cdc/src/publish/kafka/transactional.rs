@@ -37,6 +37,8 @@ pub(super) struct Transactions {
     topic: Arc<str>,
     key: Bytes,
     progress: Option<Progress>,
+    /// [`Publisher::other_system`](crate::publish::Publisher::other_system).
+    pub(super) other_system: Option<String>,
 }
 
 impl Transactions {
@@ -60,6 +62,7 @@ impl Transactions {
         let topic = source.progress_topic();
         topics.ensure_progress(&topic).await?;
         let progress = progress::read(client, &topic).await.map_err(of_reading)?;
+        let other_system = if progress.is_none() { topics.other_system(source).await? } else { None };
         let key = Bytes::copy_from_slice(source.slot.as_bytes());
         Ok(Transactions {
             producer,
@@ -69,6 +72,7 @@ impl Transactions {
             topic: topic.into(),
             key,
             progress,
+            other_system,
         })
     }
 
@@ -108,7 +112,8 @@ impl Transactions {
         if self.gathered.is_empty() {
             return Ok(());
         }
-        let records = std::mem::take(&mut self.gathered);
+        let next = Vec::with_capacity(self.gathered.len());
+        let records = std::mem::replace(&mut self.gathered, next);
         self.gathered_bytes = 0;
         self.open().await?.send_all(records).await.map_err(|error| match of_produce(error) {
             PublishError::RecordRefused(reason) => PublishError::TransactionRefused(reason),
