@@ -14,7 +14,9 @@
 #
 # With Apache Kafka in place of pillion's broker, services and connectors as they are:
 #
-#   BROKER=kafka:9092 docker compose --profile kafka up --build --wait
+#   docker compose down -v                     what was published and read is counted for one broker
+#   export BROKER=kafka:9092 COMPOSE_PROFILES=kafka
+#   docker compose up --build --wait
 #
 # With Prometheus at http://localhost:9090: docker compose --profile metrics up --build --wait
 #
@@ -32,6 +34,7 @@ x-probe: &probe
 x-database: &database
   image: postgres:17.10
   command: [postgres, -c, wal_level=logical] # what an outbox connector needs, and not the default
+  mem_limit: 512m
   environment: &database-environment
     POSTGRES_USER: shop
     POSTGRES_PASSWORD: shop
@@ -236,6 +239,7 @@ services:
 
   otel-collector:
     image: otel/opentelemetry-collector-contrib:0.161.0
+    mem_limit: 512m
     command: [--config=/etc/otel-config.yaml]
     volumes:
       - ./otel-config.yaml:/etc/otel-config.yaml:ro
@@ -259,6 +263,7 @@ services:
 
   jaeger:
     image: jaegertracing/jaeger:2.13.0
+    mem_limit: 1g
     command: [--set=extensions.jaeger_query.enable_tracing=false] # else its own queries show up as traces of `jaeger`
     ports:
       - 127.0.0.1:${JAEGER_PORT:-16686}:16686

@@ -94,6 +94,10 @@ def check_order(base, pictures):
                 return trace
         return None
     trace = wait_for("an order's whole trace", look, DEMO)
+    # The read model may take events in batches, which are traces of their own.
+    with_history = wait_for("a trace with the read model", lambda: next(
+        (one for one in fetch(f"{base}/api/traces") if "history" in one["services"]), None), DEMO)
+    assert "history" in browser.dom(f"{base}/traces/{with_history['traceId']}")
     listed = browser.dom(f"{base}/traces")
     assert f'href="/traces/{trace["traceId"]}"' in listed and "POST /orders" in listed, listed
     link = next(span for span in trace["all"] if span["links"])

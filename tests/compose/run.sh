@@ -3,7 +3,7 @@
 # a customer, and one more while that service's database is paused; and reads the traces back from Jaeger. Then down and
 # up again: what was ordered is still there. Takes everything down; ends with 0 only if all of it was there.
 #
-#   tests/compose/run.sh                       needs docker with compose v2, python3, and nothing else
+#   tests/compose/run.sh                       needs docker with compose v2, python3 and curl
 #   KEEP=1 tests/compose/run.sh                leaves it running, for a look around
 #   PREBUILT=1 tests/compose/run.sh            takes the images pillion and pillion-saga as they are
 #   BROKER=kafka:9092 COMPOSE_PROFILES=kafka tests/compose/run.sh      with Apache Kafka in place of pillion's broker

@@ -248,10 +248,6 @@ def normal(trace_id):
     return trace_id.lower().zfill(32)
 
 
-
-
-
-
 def check_without_collector(backend, pillion):
     demo = Demo(pillion, {"OTEL_EXPORTER_OTLP_ENDPOINT": f"http://127.0.0.1:{backend.ports['OTLP_GRPC']}"})
     backend.kill_collector()

@@ -2,7 +2,7 @@
 //!
 //! The messaging conventions are not stable yet. Version 1.45 renames among others `messaging.system` to
 //! `messaging.system.name` and `messaging.kafka.offset` to `kafka.offset`: the change is made here and nowhere else,
-//! for every crate takes its names from this file.
+//! for every crate of the binary takes its names from this file. The example services spell theirs out, to be copied.
 
 use std::borrow::Cow;
 

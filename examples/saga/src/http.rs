@@ -75,6 +75,7 @@ async fn traced_request(route: Option<MatchedPath>, request: Request, next: Next
         http.route = route,
         url.path = request.uri().path(),
         http.response.status_code = tracing::field::Empty,
+        error.type = tracing::field::Empty,
     );
     let headers = request.headers().iter().filter_map(|(name, value)| Some((name.as_str(), value.to_str().ok()?)));
     // Refused only for a span that is filtered out, which then needs no parent either.

@@ -38,10 +38,9 @@ pub async fn publish(
         messaging.kafka.message.key = %key,
         event.type = kind.name,
     );
-    let insert = async {
-        // Left to itself the event takes the current span as W3C has it; here `OTEL_PROPAGATORS` has a say.
-        let event = event.trace_context(trace_context::as_properties());
-        anyhow::Ok(insert_prepared(transaction, &transaction.prepare_cached(INSERT).await?, event).await?)
-    };
+    // Left to itself the event takes the current span as W3C has it; here `OTEL_PROPAGATORS` has a say.
+    let event = event.trace_context(span.in_scope(trace_context::as_properties));
+    let insert =
+        async { anyhow::Ok(insert_prepared(transaction, &transaction.prepare_cached(INSERT).await?, event).await?) };
     traced_statement("INSERT INTO outbox", insert).traced(span).await
 }

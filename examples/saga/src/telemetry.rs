@@ -128,7 +128,9 @@ fn start(name: &'static str) -> Result<Providers> {
     let mut endpoints =
         ["TRACES", "METRICS", "LOGS"].into_iter().filter_map(|signal| setting(signal, "ENDPOINT", variable));
     if let Some(endpoint) = endpoints.find(|endpoint| !endpoint.contains("://")) {
-        warn!("the OTLP endpoint {endpoint} has no scheme and is taken as http://{endpoint}");
+        warn!(
+            "the OTLP endpoint {endpoint} has no scheme and is taken as http, unless OTEL_EXPORTER_OTLP_INSECURE=false"
+        );
     }
     Ok(Providers { spans: provider, metrics, logs: records })
 }
@@ -154,7 +156,7 @@ fn endpoint(variable: impl Fn(&str) -> String) -> Option<String> {
     names.iter().any(|name| !variable(name).is_empty()).then(|| endpoint_of("TRACES", &variable))
 }
 
-/// Where a signal goes, by the rules of OTLP's specification; but `host:port` without a scheme is taken as http.
+/// Where a signal goes, by the rules of OTLP's specification; but `host:port` without a scheme is http by default.
 fn endpoint_of(signal: &str, variable: impl Fn(&str) -> String) -> String {
     let (own, of_all) =
         (variable(&format!("OTEL_EXPORTER_OTLP_{signal}_ENDPOINT")), variable("OTEL_EXPORTER_OTLP_ENDPOINT"));
@@ -165,7 +167,9 @@ fn endpoint_of(signal: &str, variable: impl Fn(&str) -> String) -> String {
         (base, false) => base.to_owned(),
         (base, true) => format!("{base}/v1/{}", signal.to_lowercase()),
     };
-    if endpoint.contains("://") { endpoint } else { format!("http://{endpoint}") }
+    let is_secure = setting(signal, "INSECURE", variable).is_some_and(|value| value.eq_ignore_ascii_case("false"));
+    let scheme = if is_secure { "https" } else { "http" };
+    if endpoint.contains("://") { endpoint } else { format!("{scheme}://{endpoint}") }
 }
 
 fn is_http(signal: &str, variable: impl Fn(&str) -> String) -> bool {

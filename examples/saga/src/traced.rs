@@ -5,6 +5,8 @@ use opentelemetry::trace::Status;
 use tracing::{Instrument as _, Span};
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
+use crate::database::NoAnswer;
+
 /// Lets a fallible future run in a span of its own.
 pub trait Traced<T, E>: Future<Output = Result<T, E>> + Sized
 where
@@ -34,5 +36,12 @@ where
 pub fn record_exception(span: &Span, error: &anyhow::Error) {
     let message = format!("{error:#}");
     span.add_event("exception", vec![KeyValue::new("exception.message", message.clone())]);
+    let kind = if error.chain().any(|cause| cause.is::<NoAnswer>()) { "timeout" } else { "_OTHER" };
+    // Spans that become metrics have a field for it, which every layer sees.
+    if span.has_field("error.type") {
+        span.record("error.type", kind);
+    } else {
+        span.set_attribute("error.type", kind);
+    }
     span.set_status(Status::error(message));
 }

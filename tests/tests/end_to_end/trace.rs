@@ -119,7 +119,7 @@ async fn one_trace_spans_request_outbox_relay_and_every_service() -> Result<()> 
     assert_eq!(relay.span.kind, SpanKind::Producer as i32);
     assert_eq!(relay.attribute("messaging.destination.name").as_deref(), Some("outbox.event.order"));
     let insert = trace.parent(relay).context("the outbox insert's span")?;
-    assert_eq!(insert.service, "order");
+    assert_eq!((insert.service.as_str(), insert.span.kind), ("order", SpanKind::Producer as i32));
     assert!(relay.span.start_time_unix_nano >= insert.span.start_time_unix_nano, "the relay begins at the commit");
     assert!(relay.span.end_time_unix_nano > relay.span.start_time_unix_nano);
     Ok(())

@@ -1,13 +1,15 @@
 //! Publishing without an outbox, for a service without a database: what it publishes follows from what it consumed, so
 //! that after a crash the same is published again, under the same id.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use serde::Serialize;
-use tracing::info_span;
+use tracing::field::Empty;
+use tracing::{Span, info_span};
 use uuid::Uuid;
 
 use super::{EventKind, Parked};
@@ -21,6 +23,9 @@ const QUEUE_LIMIT: Duration = Duration::from_secs(5);
 #[derive(Clone)]
 pub struct Producer {
     client: FutureProducer,
+    client_id: Arc<str>,
+    /// The first of the bootstrap servers, `host:port`.
+    server: Arc<str>,
 }
 
 impl Producer {
@@ -39,7 +44,8 @@ impl Producer {
             // The default waits 5 ms for more.
             .set("linger.ms", "0")
             .create()?;
-        Ok(Producer { client })
+        let server = bootstrap_servers.split(',').next().unwrap_or_default().into();
+        Ok(Producer { client, client_id: client_id.into(), server })
     }
 
     /// Publishes one event and waits until the broker has it durably. Its header `traceparent` is that of the span
@@ -68,6 +74,7 @@ impl Producer {
     }
 
     async fn send(&self, topic: &str, key: &str, payload: &[u8], headers: &[(&str, String)]) -> Result<(i32, i64)> {
+        let (host, port) = self.server.rsplit_once(':').unwrap_or((&self.server, ""));
         let span = info_span!(
             "send",
             otel.name = format!("send {topic}"),
@@ -77,6 +84,12 @@ impl Producer {
             messaging.operation.type = "send",
             messaging.destination.name = topic,
             messaging.kafka.message.key = key,
+            messaging.client.id = &*self.client_id,
+            server.address = host,
+            server.port = port.parse::<i64>().ok(),
+            messaging.destination.partition.id = Empty,
+            messaging.kafka.offset = Empty,
+            error.type = Empty,
         );
         let send = async {
             let fields = trace_context::current_fields();
@@ -87,6 +100,9 @@ impl Producer {
             let record = FutureRecord::to(topic).key(key).payload(payload).headers(headers);
             let sent = self.client.send(record, QUEUE_LIMIT).await;
             let sent = sent.map_err(|(error, _)| error).with_context(|| format!("cannot publish to {topic}"))?;
+            Span::current()
+                .record("messaging.destination.partition.id", sent.partition.to_string())
+                .record("messaging.kafka.offset", sent.offset);
             anyhow::Ok((sent.partition, sent.offset))
         };
         send.traced(span).await

@@ -270,11 +270,7 @@ impl Projection<'_> {
         match batch.events.as_slice() {
             [] => Span::none(),
             [event] => process_span(self.name, event),
-            events => {
-                let mut topics: Vec<&str> = batch.behind.keys().map(|(topic, _)| topic.as_str()).collect();
-                topics.dedup();
-                batch_span(self.name, &topics.join(","), events.iter())
-            }
+            events => batch_span(self.name, &Vec::from_iter(events)),
         }
     }
 }

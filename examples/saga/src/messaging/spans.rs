@@ -1,6 +1,11 @@
 //! The spans of consumers, by OpenTelemetry's semantic conventions for messaging (1.44).
 
-use opentelemetry::trace::TraceContextExt as _;
+use std::collections::BTreeSet;
+
+use opentelemetry::Context;
+use opentelemetry::trace::{SpanContext, TraceContextExt as _, TraceFlags, TraceState};
+use opentelemetry_sdk::trace::{IdGenerator as _, RandomIdGenerator};
+use tracing::field::Empty;
 use tracing::{Span, info_span};
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
@@ -27,6 +32,7 @@ pub fn process_span(group: &str, event: &Event) -> Span {
         messaging.client.id = group,
         messaging.message.id = %event.id,
         event.type = event.kind.name,
+        error.type = Empty,
     );
     span.add_link(event.context.span().span_context().clone());
     // Refused only for a span that is filtered out, which then needs no parent either.
@@ -36,7 +42,9 @@ pub fn process_span(group: &str, event: &Event) -> Span {
 
 /// The span of work that serves several events at once: linked to each, a child of none, for it belongs to none of
 /// their traces more than to the others.
-pub fn batch_span<'a>(group: &str, destination: &str, events: impl ExactSizeIterator<Item = &'a Event>) -> Span {
+pub fn batch_span(group: &str, events: &[&Event]) -> Span {
+    let topics: BTreeSet<String> = events.iter().map(|event| event.kind.topic()).collect();
+    let destination = Vec::from_iter(topics).join(",");
     let span = info_span!(
         parent: None,
         "process",
@@ -49,9 +57,35 @@ pub fn batch_span<'a>(group: &str, destination: &str, events: impl ExactSizeIter
         messaging.consumer.group.name = group,
         messaging.client.id = group,
         messaging.batch.message_count = events.len(),
+        error.type = Empty,
     );
-    for event in events.take(LINKS_MAX) {
-        span.add_link(event.context.span().span_context().clone());
+    linked(span, events)
+}
+
+/// The span of a transaction shared by events that each have a [`process_span`], and are counted by that.
+pub(super) fn shared_span(group: &str, events: &[&Event]) -> Span {
+    let span = info_span!(
+        parent: None,
+        "shared transaction",
+        messaging.consumer.group.name = group,
+        messaging.batch.message_count = events.len(),
+    );
+    linked(span, events)
+}
+
+/// Links a root to the events it serves. Where none of their traces is kept, it is not either: a ratio that was set at
+/// the first service holds for all.
+fn linked(span: Span, events: &[&Event]) -> Span {
+    let origins = || events.iter().map(|event| event.context.span().span_context().clone());
+    if origins().all(|origin| origin.is_valid() && !origin.is_sampled()) {
+        let ids = RandomIdGenerator::default();
+        let unsampled =
+            SpanContext::new(ids.new_trace_id(), ids.new_span_id(), TraceFlags::NOT_SAMPLED, true, TraceState::NONE);
+        let _ = span.set_parent(Context::new().with_remote_span_context(unsampled));
     }
+    origins().take(LINKS_MAX).for_each(|origin| span.add_link(origin));
     span
 }
+
+#[cfg(test)]
+mod tests;

@@ -7,7 +7,7 @@ use deadpool_postgres::Transaction;
 use futures_util::future::try_join_all;
 use tracing::info;
 
-use super::spans::{batch_span, process_span};
+use super::spans::{process_span, shared_span};
 use super::{Event, Parked, Process};
 use crate::database::{Database, begin, commit, execute};
 use crate::inbox;
@@ -49,7 +49,7 @@ impl<R: React> Process for InTransaction<R> {
             self.react_to_all(&transaction, group, events).await?;
             commit(transaction).await
         };
-        together.traced(batch_span(group, group, events.iter().copied())).await?;
+        together.traced(shared_span(group, events)).await?;
         Ok(true)
     }
 

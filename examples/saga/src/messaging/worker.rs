@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use anyhow::Result;
 use tokio::sync::mpsc;
-use tracing::{Instrument as _, error, warn};
+use tracing::{error, warn};
 
 use super::progress::Place;
 use super::spans::process_span;
 use super::{Event, Finished, Parked, Process};
 use crate::database::is_passing;
+use crate::traced::Traced as _;
 
 /// The pauses between attempts: doubling from the first to the second.
 const RETRY_PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
@@ -75,7 +76,7 @@ impl<P: Process> Worker<P> {
                 let outcome = self.process.process(event).await;
                 outcome.inspect_err(|error| error!(error = %format_args!("{error:#}")))
             };
-            let Err(error) = attempt.instrument(process_span(self.group, event)).await else { return };
+            let Err(error) = attempt.traced(process_span(self.group, event)).await else { return };
             if !is_passing(&error) {
                 refusals += 1;
             }

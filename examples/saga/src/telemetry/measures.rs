@@ -27,19 +27,19 @@ use super::{Collector, is_asked_for, is_http};
 /// Upper bounds of the histograms, seconds, as the conventions advise.
 const BOUNDS: [f64; 14] = [0.005, 0.01, 0.025, 0.05, 0.075, 0.1, 0.25, 0.5, 0.75, 1.0, 2.5, 5.0, 7.5, 10.0];
 
-/// A server's span, as `http` names it, and what of it is an attribute of the metric: few values each.
-const REQUEST: (&str, &[&str]) = ("request", &["http.request.method", "http.route", "http.response.status_code"]);
-/// A consumer's span, as `messaging` names it.
-const PROCESS: (&str, &[&str]) = (
-    "process",
-    &[
-        "messaging.system",
-        "messaging.operation.name",
-        "messaging.destination.name",
-        "messaging.destination.partition.id",
-        "messaging.consumer.group.name",
-    ],
-);
+/// The fields of a span that are attributes of its metrics: few values each.
+const KEPT: [&str; 10] = [
+    "http.request.method",
+    "http.route",
+    "http.response.status_code",
+    "messaging.system",
+    "messaging.operation.name",
+    "messaging.destination.name",
+    "messaging.destination.partition.id",
+    "messaging.consumer.group.name",
+    "server.address",
+    "server.port",
+];
 
 /// Sends metrics to a collector, if the environment asks for it. To be called inside of the exporter's runtime.
 ///
@@ -61,10 +61,14 @@ pub(super) fn start(resource: Resource, variable: impl Fn(&str) -> String) -> Re
 }
 
 /// The layer that measures spans.
-pub(super) struct Measures {
-    requests: Histogram<f64>,
-    processes: Histogram<f64>,
-    consumed: Counter<u64>,
+pub(super) struct Measures([Instruments; 3]);
+
+/// What is measured of the spans of one name.
+struct Instruments {
+    span: &'static str,
+    duration: Histogram<f64>,
+    /// None for requests.
+    messages: Option<Counter<u64>>,
 }
 
 impl Measures {
@@ -74,22 +78,35 @@ impl Measures {
             let builder = meter.f64_histogram(name).with_unit("s").with_description(description);
             builder.with_boundaries(BOUNDS.to_vec()).build()
         };
-        Measures {
-            requests: histogram("http.server.request.duration", "How long requests take."),
-            processes: histogram("messaging.process.duration", "How long the work on events takes."),
-            consumed: meter.u64_counter("messaging.client.consumed.messages").with_unit("{message}").build(),
-        }
+        let counter = |name| Some(meter.u64_counter(name).with_unit("{message}").build());
+        Measures([
+            Instruments {
+                span: "request",
+                duration: histogram("http.server.request.duration", "How long requests take."),
+                messages: None,
+            },
+            Instruments {
+                span: "process",
+                duration: histogram("messaging.process.duration", "How long the work on events takes."),
+                messages: counter("messaging.client.consumed.messages"),
+            },
+            Instruments {
+                span: "send",
+                duration: histogram("messaging.client.operation.duration", "How long the broker takes to answer."),
+                messages: counter("messaging.client.sent.messages"),
+            },
+        ])
     }
 }
 
 /// What is known of a span so far.
 struct Measured {
-    kept: &'static [&'static str],
-    is_request: bool,
+    /// Which of the [`Instruments`].
+    index: usize,
     since: Instant,
     attributes: Vec<KeyValue>,
     messages: u64,
-    has_failed: bool,
+    error_type: Option<String>,
 }
 
 impl<S> Layer<S> for Measures
@@ -97,16 +114,9 @@ where
     S: Subscriber + for<'a> LookupSpan<'a>,
 {
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
-        let name = attributes.metadata().name();
-        let Some((_, kept)) = [REQUEST, PROCESS].into_iter().find(|(known, _)| *known == name) else { return };
-        let mut measured = Measured {
-            kept,
-            is_request: name == REQUEST.0,
-            since: Instant::now(),
-            attributes: Vec::new(),
-            messages: 1,
-            has_failed: false,
-        };
+        let Some(index) = self.0.iter().position(|known| known.span == attributes.metadata().name()) else { return };
+        let mut measured =
+            Measured { index, since: Instant::now(), attributes: Vec::new(), messages: 1, error_type: None };
         attributes.record(&mut measured);
         if let Some(span) = context.span(id) {
             span.extensions_mut().insert(measured);
@@ -128,7 +138,7 @@ where
         }
         for span in context.event_scope(event).into_iter().flatten() {
             if let Some(measured) = span.extensions_mut().get_mut::<Measured>() {
-                measured.has_failed = true;
+                measured.error_type.get_or_insert_with(|| "_OTHER".to_owned());
             }
         }
     }
@@ -136,22 +146,19 @@ where
     fn on_close(&self, id: Id, context: Context<'_, S>) {
         let measured = context.span(&id).and_then(|span| span.extensions_mut().remove::<Measured>());
         let Some(mut measured) = measured else { return };
-        if measured.is_request {
-            measured.attributes.push(KeyValue::new("url.scheme", "http"));
-        } else {
-            self.consumed.add(measured.messages, &measured.attributes);
+        let Instruments { duration, messages, .. } = &self.0[measured.index];
+        measured.attributes.extend(measured.error_type.map(|kind| KeyValue::new("error.type", kind)));
+        match messages {
+            Some(messages) => messages.add(measured.messages, &measured.attributes),
+            None => measured.attributes.push(KeyValue::new("url.scheme", "http")),
         }
-        if measured.has_failed {
-            measured.attributes.push(KeyValue::new("error.type", "_OTHER"));
-        }
-        let duration = if measured.is_request { &self.requests } else { &self.processes };
         duration.record(measured.since.elapsed().as_secs_f64(), &measured.attributes);
     }
 }
 
 impl Measured {
     fn keep(&mut self, field: &Field, value: impl Into<opentelemetry::Value>) {
-        if self.kept.contains(&field.name()) {
+        if KEPT.contains(&field.name()) {
             self.attributes.push(KeyValue::new(field.name(), value));
         }
     }
@@ -159,6 +166,9 @@ impl Measured {
 
 impl Visit for Measured {
     fn record_str(&mut self, field: &Field, value: &str) {
+        if field.name() == "error.type" {
+            self.error_type = Some(value.to_owned());
+        }
         self.keep(field, value.to_owned());
     }
 

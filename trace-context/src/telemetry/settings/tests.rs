@@ -97,6 +97,14 @@ fn endpoint_without_a_scheme_is_read_as_http_with_one_warning() {
 }
 
 #[test]
+fn endpoint_without_a_scheme_is_encrypted_where_insecure_is_denied() {
+    for (given, taken) in [("otel:4317", "https://otel:4317"), ("http://otel:4317", "http://otel:4317")] {
+        let settings = read(&[("OTEL_EXPORTER_OTLP_ENDPOINT", given), ("OTEL_EXPORTER_OTLP_INSECURE", "false")]);
+        assert_eq!(settings.unwrap().export.unwrap().collector.endpoint, taken);
+    }
+}
+
+#[test]
 fn endpoint_that_cannot_be_reached_is_refused() {
     for endpoint in ["ftp://collector", "http://", "http:// collector", "collector 4317"] {
         check_refused(&[("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint)], "use http://host:port");

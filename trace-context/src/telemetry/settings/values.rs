@@ -145,7 +145,9 @@ impl<'a> Environment<'a> {
     pub(super) fn endpoint(&mut self, signal: Signal) -> Option<Endpoint> {
         let (variable, text) = self.signal(signal, "ENDPOINT")?;
         let has_scheme = text.contains("://");
-        let url = if has_scheme { text.clone() } else { format!("http://{text}") };
+        let is_secure = self.signal(signal, "INSECURE").is_some_and(|(_, value)| value.eq_ignore_ascii_case("false"));
+        let scheme = if is_secure { "https" } else { "http" };
+        let url = if has_scheme { text.clone() } else { format!("{scheme}://{text}") };
         match url.parse::<Uri>() {
             Ok(uri) if is_reachable(&uri) => {
                 if !has_scheme {

@@ -47,6 +47,8 @@ fn spans_become_durations_with_few_attributes_and_errors_told_apart() {
             span.record("http.response.status_code", if fails { 500_u16 } else { 202 });
         }
         drop(info_span!("process", messaging.destination.name = "orders", messaging.message.id = "7"));
+        let send = info_span!("send", error.type = tracing::field::Empty);
+        crate::traced::record_exception(&send, &anyhow::anyhow!("fails without a line in the log"));
     });
     provider.force_flush().unwrap();
     let expected = [
@@ -55,4 +57,5 @@ fn spans_become_durations_with_few_attributes_and_errors_told_apart() {
     ];
     assert_eq!(points(&exporter, "http.server.request.duration"), expected);
     assert_eq!(points(&exporter, "messaging.process.duration"), ["messaging.destination.name=orders: 1"]);
+    assert_eq!(points(&exporter, "messaging.client.operation.duration"), ["error.type=_OTHER: 1"]);
 }
