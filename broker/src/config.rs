@@ -92,6 +92,8 @@ pub struct BrokerConfig {
     pub frame_timeout: Duration,
     /// `log.min.free.bytes`: producers are refused below; `None` for the larger of 1 GiB and 5 % of the disk.
     pub free_bytes_min: Option<u64>,
+    /// `log.max.unsynced.bytes`: producers are slowed above; `None` for 64 MiB.
+    pub unsynced_bytes_max: Option<u64>,
     /// `group.initial.rebalance.delay.ms`.
     pub group_initial_rebalance_delay: Duration,
     /// `group.min.session.timeout.ms`.
@@ -146,6 +148,7 @@ impl BrokerConfig {
             connection_idle_max: Duration::from_secs(600),
             frame_timeout: Duration::from_secs(30),
             free_bytes_min: None,
+            unsynced_bytes_max: None,
             // Kafka waits 3 s for more members; a sidecar's services come one by one and want to start (trap 6).
             group_initial_rebalance_delay: Duration::ZERO,
             group_session_timeout_min: Duration::from_secs(6),

@@ -235,7 +235,7 @@ fn open(disk: Arc<dyn Disk>, config: BrokerConfig) -> Result<(BrokerState, DataD
     let shared = Arc::new(PartitionShared {
         files,
         scheduler: SyncScheduler::default(),
-        dirty: DirtyBytes::default(),
+        dirty: config.unsynced_bytes_max.map(DirtyBytes::new).unwrap_or_default(),
         deferred: DeferredSyncs::default(),
         space: SpaceGuard::new(root.clone(), config.free_bytes_min),
         durability: config.durability,

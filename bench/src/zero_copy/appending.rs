@@ -15,7 +15,7 @@ use crate::latency::{Latencies, Summary};
 use crate::suite::table::aligned;
 
 /// Bytes of each append.
-const CHUNKS: [usize; 3] = [1 << 10, 16 << 10, 100 << 10];
+const CHUNKS: [usize; 4] = [200, 1 << 10, 16 << 10, 100 << 10];
 /// Bytes of each append that is synced.
 const SYNCED_CHUNKS: [usize; 2] = [4 << 10, 100 << 10];
 /// Bytes that a file is grown ahead, and a mapping's length: chunks of 100 KiB do not straddle two.
@@ -100,7 +100,7 @@ pub(super) fn table(bench: &Bench) -> Result<String> {
             let (cost, sync) = middle_of(bench.rounds, |(cost, _)| cost, || append(bench, way, chunk))?;
             let [speed, cpu, voluntary, involuntary] = cost.cells();
             let sync = number(cost.gigabytes() * 1e3 / sync.as_secs_f64());
-            let chunk = format!("{} KiB", chunk >> 10);
+            let chunk = if chunk < 1 << 10 { format!("{chunk} B") } else { format!("{} KiB", chunk >> 10) };
             lines.push([name.to_owned(), chunk, speed, cpu, voluntary, involuntary, sync]);
         }
     }

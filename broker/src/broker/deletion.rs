@@ -60,6 +60,12 @@ impl BrokerState {
             }
         });
         result?;
+        // Or a power cut could bring the folders back, to a topic that has the name by then.
+        let root = &self.config.data_directory;
+        self.partitions
+            .disk()
+            .sync_directory(root)
+            .map_err(|source| TopicChangeError::Io { path: root.clone(), source })?;
         // A topic made under the same name must not be held against this one's offsets.
         self.write_checkpoints()?;
         leftovers.0.remove(name);

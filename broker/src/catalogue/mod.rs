@@ -25,7 +25,7 @@ pub use error::CatalogueError;
 pub(crate) use name::check_topic_name;
 pub(crate) use record::{ConfigEntry, TopicRecord};
 use record::{LeaderEpochRecord, ProducerIdsRecord};
-pub(crate) use topics::{Topic, Topics, TopicsSnapshot, is_internal};
+pub(crate) use topics::{Topic, Topics, TopicsSnapshot, is_internal, is_reserved};
 
 use crate::disk::OpenFiles;
 use crate::log::compaction::CompactionError;

@@ -38,6 +38,11 @@ pub(crate) fn is_internal(name: &str) -> bool {
     matches!(name, "__consumer_offsets" | "__transaction_state")
 }
 
+/// Whether a topic of this name would take an internal one's place, or collide with it.
+pub(crate) fn is_reserved(name: &str) -> bool {
+    is_internal(&name.replace('.', "_"))
+}
+
 /// All topics, by name and by id.
 #[derive(Default, Clone)]
 pub(crate) struct TopicsSnapshot {

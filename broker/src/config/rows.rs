@@ -197,6 +197,15 @@ pub(super) const SETTINGS: &[Setting] = &[
         "the larger of 1 GiB and 5 % of the disk",
         "free bytes of the disk below which producers are refused"
     ),
+    optional!(
+        "log.max.unsynced.bytes",
+        unsynced_bytes_max,
+        Long,
+        u64,
+        1 << 20..=1 << 40,
+        "64 MiB",
+        "bytes written and not synced, of all partitions, above which producers are slowed"
+    ),
     duration!(
         "group.initial.rebalance.delay.ms",
         group_initial_rebalance_delay,

@@ -19,6 +19,7 @@ use std::sync::Arc;
 pub use mapped::MappedFile;
 pub(crate) use open_files::{FileKey, FileKind, OpenFiles};
 pub use real::RealDisk;
+pub(crate) use real::is_out_of_descriptors;
 pub use simulated::{HeldSyncs, SimulatedDisk};
 
 /// A directory tree on which files are made, renamed and removed.
@@ -137,6 +138,14 @@ pub trait DiskFile: Send + Sync {
     /// # Errors
     /// What the operating system answers; the bytes must then be taken for lost.
     fn sync(&self) -> io::Result<()>;
+
+    /// Makes everything on the file's file system durable, names too, without opening anything.
+    ///
+    /// # Errors
+    /// What the operating system answers; a disk that never runs out of descriptors need not be able to.
+    fn sync_file_system(&self) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
 
     /// Grows the file to `length` bytes, zeroes behind what is written: appends that do not grow a file sync in
     /// about half the time.

@@ -114,6 +114,11 @@ impl Disk for RealDisk {
     }
 }
 
+/// Whether something could not be opened because the process, or the machine, has too much open.
+pub(crate) fn is_out_of_descriptors(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
+}
+
 #[derive(Debug)]
 struct RealFile(File);
 
@@ -161,6 +166,10 @@ impl DiskFile for RealFile {
 
     fn sync(&self) -> io::Result<()> {
         self.0.sync_data()
+    }
+
+    fn sync_file_system(&self) -> io::Result<()> {
+        Ok(rustix::fs::syncfs(&self.0)?)
     }
 
     fn grow(&self, length: u64) -> io::Result<()> {

@@ -75,7 +75,7 @@ pub(super) fn sort(
                 };
                 outcome.partitions.push((partition.index, refusal));
                 if let (Some(topic), None) = (found, refusal) {
-                    offsets.push(offset(&topic.name, topic_id, expire_timestamp_ms, partition));
+                    offsets.push(offset(&topic.name, topic.id, expire_timestamp_ms, partition));
                 }
             }
             outcome

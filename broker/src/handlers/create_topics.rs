@@ -16,7 +16,7 @@ use super::blocking;
 use super::config_resources::{Refusal, once, times_named};
 use super::describe_configs::Inherited;
 use crate::broker::{BrokerState, NamesTaken, TopicSpec};
-use crate::catalogue::{Topic, check_topic_name};
+use crate::catalogue::{Topic, check_topic_name, is_reserved};
 use crate::dispatch::{Call, Flow};
 use crate::error_codes::in_words;
 use crate::topic_config::TopicConfig;
@@ -96,6 +96,10 @@ fn partitions_wanted(broker: &BrokerState, request: &CreateTopicsRequest) -> i64
 fn check(broker: &BrokerState, names: &NamesTaken, topic: CreatableTopic) -> Result<TopicSpec, Refusal> {
     check_topic_name(&topic.name).map_err(|error| (ErrorCode::InvalidTopicException, error.to_string()))?;
     names.check(&broker.topics.snapshot(), &topic.name).map_err(|error| ((&error).into(), error.to_string()))?;
+    if is_reserved(&topic.name) {
+        let reason = format!("the name {} is kept for a topic that the broker makes when it needs it", topic.name);
+        return Err((ErrorCode::InvalidRequest, reason));
+    }
     let partitions = partitions(broker, &topic)?;
     let without_value = |name: &str| (ErrorCode::InvalidConfig, format!("{name} needs a value"));
     let configs = topic.configs.into_iter().map(|config| match config.value {

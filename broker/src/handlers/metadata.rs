@@ -17,7 +17,7 @@ use pillion_wire::messages::{MetadataRequest, MetadataResponse};
 use super::blocking;
 use super::permitted_operations::{NOT_ASKED, ON_CLUSTER, ON_TOPIC};
 use crate::broker::{BrokerState, TopicChangeError, TopicSpec};
-use crate::catalogue::{Topic, check_topic_name, is_internal};
+use crate::catalogue::{Topic, check_topic_name, is_reserved};
 use crate::dispatch::{Call, Flow};
 use crate::error_codes::in_words;
 use crate::partition::Partition;
@@ -73,7 +73,7 @@ fn missing_topics(call: &Call, request: &MetadataRequest) -> Vec<TopicSpec> {
     let by_name = request.topics.iter().flatten().filter(|topic| topic.topic_id.is_nil());
     let names = by_name.filter_map(|topic| topic.name.as_deref());
     let may_be_made =
-        |name: &&str| topics.by_name(name).is_none() && check_topic_name(name).is_ok() && !is_internal(name);
+        |name: &&str| topics.by_name(name).is_none() && check_topic_name(name).is_ok() && !is_reserved(name);
     let mut names: Vec<_> = names.filter(may_be_made).collect();
     names.sort_unstable();
     names.dedup();

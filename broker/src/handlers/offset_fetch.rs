@@ -105,14 +105,7 @@ impl Asked {
             Some(asked.name.as_str())
         };
         let partition = |index: &i32| match name {
-            Some(name) => {
-                // Of a topic made again under its name, what was committed to the one before is not the same.
-                let committed = core.committed(&self.group.group_id, name, *index).filter(|committed| {
-                    let (asked, committed) = (asked.topic_id, committed.topic_id);
-                    asked.is_nil() || committed.is_nil() || asked == committed
-                });
-                self.partition(core, name, *index, committed)
-            }
+            Some(name) => self.partition(core, name, *index, core.committed(&self.group.group_id, name, *index)),
             None => failed_partition(*index, ErrorCode::UnknownTopicId),
         };
         OffsetFetchResponseTopics {
@@ -138,7 +131,12 @@ impl Asked {
         if self.is_stable && core.is_pending(&self.group.group_id, name, index) {
             return failed_partition(index, ErrorCode::UnstableOffsetCommit);
         }
-        partition(index, committed)
+        // A deleted topic's offsets are forgotten a moment later, or after a crash not at all: they are not its successor's.
+        let topic_id = self.topics.by_name(name).map(|topic| topic.id);
+        partition(
+            index,
+            committed.filter(|committed| committed.topic_id.is_nil() || Some(committed.topic_id) == topic_id),
+        )
     }
 
     /// By id only what still has one.

@@ -13,7 +13,7 @@ pub(crate) struct LogConfig {
     pub(crate) segment_index_bytes: u32,
     /// Bytes of batches between index entries (`index.interval.bytes`).
     pub(crate) index_interval_bytes: u32,
-    /// How far a busy log's file is grown ahead of its end, in bytes; 0 grows it by each append.
+    /// How far a busy log's file is grown ahead of its end at most, in bytes; 0 grows it by each append.
     pub(crate) grow_ahead_bytes: u64,
     /// Records after which a sync is due even when nobody waits for one (`flush.messages`).
     pub(crate) flush_messages: i64,

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::{Log, LogError};
-use crate::disk::{Disk, DiskFile};
+use crate::disk::{Disk, DiskFile, is_out_of_descriptors};
 
 /// A file to sync, and whether its name must be made durable too.
 #[derive(Clone)]
@@ -44,6 +44,14 @@ impl Dirty {
     /// What the disk says.
     pub(crate) fn sync(&self, disk: &dyn Disk) -> io::Result<()> {
         self.files.iter().try_for_each(|dirty| dirty.file.sync())?;
+        match (self.sync_names(disk), self.files.first()) {
+            // No descriptor is left to open a directory with. That is no fault of the disk, and these files may hold them all.
+            (Err(error), Some(any)) if is_out_of_descriptors(&error) => any.file.sync_file_system(),
+            (synced, _) => synced,
+        }
+    }
+
+    fn sync_names(&self, disk: &dyn Disk) -> io::Result<()> {
         let mut synced: Option<&Arc<Path>> = None;
         for directory in self.files.iter().filter_map(|dirty| dirty.directory.as_ref()) {
             if synced.is_some_and(|synced| Arc::ptr_eq(synced, directory)) {

@@ -153,8 +153,8 @@ fn the_last_batch_cut_at_every_byte_is_dropped_and_the_others_stay() {
             flipped[length as usize] ^= 1 << bit;
             disk.replace_small(path, &flipped).expect("flips");
             let end = open(&disk, false).next_offset();
-            // A batch's offset and leader epoch stand outside its checksum.
-            let unchecked = (first..first + 8).contains(&length) || (first + 12..first + 16).contains(&length);
+            // A batch's leader epoch stands outside its checksum; so does its offset, which must follow the last one's.
+            let unchecked = (first + 12..first + 16).contains(&length);
             assert!(end == 2 || unchecked, "bit {bit} of byte {length} flipped: end {end}");
         }
     }
@@ -252,4 +252,14 @@ fn after_a_failed_sync_a_start_cuts_the_log_at_its_durable_end() {
     log.sync().expect("syncs");
     drop(log);
     assert_eq!(open(&disk, false).next_offset(), 4, "the next start cuts nothing");
+}
+
+#[test]
+fn a_segment_whose_index_is_full_is_closed() {
+    let small = LogConfig { segment_bytes: 1 << 20, segment_index_bytes: 48, index_interval_bytes: 0, ..config() };
+    let disk = SimulatedDisk::new();
+    let mut log = open_with(&disk, false, 0, small);
+    while append(&mut log, 0, 1).next_offset < 10 {}
+    assert_eq!(log.segments.len(), 2);
+    assert_eq!(disk.length_of(&log.files.path(0, FileKind::OffsetIndex)).expect("looks"), Some(48));
 }

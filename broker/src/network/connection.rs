@@ -145,10 +145,7 @@ impl Connection {
                     }
                     self.frame_began = Instant::now();
                 }
-                Ok(Next::Large { held, size }) => match self.broker.request_memory.take(held, size) {
-                    Some(grant) => self.frames.give(grant),
-                    None => self.waiting = Some(self.broker.request_memory.wait(held, size)),
-                },
+                Ok(Next::Large { held, size }) => self.ask_for_memory(held, size),
                 Ok(Next::Part) => break,
                 Err(error) => {
                     self.broker.metrics.protocol_errors.add(1);
@@ -159,6 +156,15 @@ impl Connection {
         }
         self.frames.release();
         true
+    }
+
+    fn ask_for_memory(&mut self, held: usize, size: usize) {
+        let memory = &self.broker.request_memory;
+        let reserved = || self.frames.is_other_than_produce().then(|| memory.take_reserved(held, size))?;
+        match memory.take(held, size).or_else(reserved) {
+            Some(grant) => self.frames.give(grant),
+            None => self.waiting = Some(memory.wait(held, size)),
+        }
     }
 
     /// Goes on with the large frame that waited for memory; its time runs from here.

@@ -149,7 +149,8 @@ impl FrameReader {
         let length = i32::from_be_bytes(prefix);
         let size = usize::try_from(length).ok().filter(|size| *size <= max);
         let Some(size) = size else { return Err(FrameError::Length { length, max, prefix }) };
-        if size > SMALL_FRAME_BYTES {
+        // Its key comes first: what memory it gets depends on that.
+        if size > SMALL_FRAME_BYTES && self.buffer.len() >= LENGTH_BYTES + 2 {
             return Ok(Next::Large { held: 0, size });
         }
         let Some(bytes) = self.buffer.get(LENGTH_BYTES..LENGTH_BYTES + size) else { return Ok(Next::Part) };
@@ -172,6 +173,15 @@ impl FrameReader {
             large.bytes.extend_from_slice(&self.buffer[..here]);
             self.buffer.advance(here);
         }
+    }
+
+    /// Whether the frame that has begun is known to be something else than Produce, whose key is 0.
+    pub(crate) fn is_other_than_produce(&self) -> bool {
+        let key = match &self.large {
+            Some(large) => large.bytes.get(..2),
+            None => self.buffer.get(LENGTH_BYTES..LENGTH_BYTES + 2),
+        };
+        key.is_some_and(|key| key != [0, 0])
     }
 
     /// Whether a large frame has begun and has not been taken yet.

@@ -6,7 +6,8 @@
 //!
 //! Invariants: the length a frame claims takes no memory from others before that many bytes came. Frames that wait
 //! for each other's memory cannot block each other for good, for the one in the lane always ends. All together is at
-//! most the bound, or half of it and one frame that is larger than the other half.
+//! most the bound, or half of it and one frame that is larger than the other half. Beside the bound there
+//! is a small reserve for requests that carry no records, so that they need not wait for producers.
 
 #[cfg(test)]
 mod tests;
@@ -25,11 +26,14 @@ pub(crate) const SMALL_FRAME_BYTES: usize = 4 * 1024;
 const FIRST_STEP_BYTES: usize = 128 * 1024;
 /// The part of the common memory that one frame may have; a larger one needs the lane.
 const FRAMES_MIN: usize = 8;
+/// For a fetch or a commit of thousands of partitions, while producers have all the rest.
+const RESERVE_BYTES: usize = 1 << 20;
 
 /// The memory that requests may take.
 pub(crate) struct RequestMemory {
     common: Arc<Semaphore>,
     common_bytes: usize,
+    reserve: Arc<Semaphore>,
     lane: Arc<Semaphore>,
     /// What the frame in the lane takes beyond the common memory.
     lane_bytes: Arc<AtomicUsize>,
@@ -61,6 +65,7 @@ impl RequestMemory {
         Self {
             common: Arc::new(Semaphore::new(common_bytes)),
             common_bytes,
+            reserve: Arc::new(Semaphore::new(RESERVE_BYTES)),
             lane: Arc::new(Semaphore::new(1)),
             lane_bytes: Arc::default(),
         }
@@ -76,6 +81,13 @@ impl RequestMemory {
             let permit = Arc::clone(&self.lane).try_acquire_owned().ok()?;
             Some(Grant::of_lane(&self.lane_bytes, permit, size - held))
         })
+    }
+
+    /// As [`RequestMemory::take`], from the reserve.
+    pub(crate) fn take_reserved(&self, held: usize, size: usize) -> Option<Grant> {
+        let step = (size <= RESERVE_BYTES).then(|| FIRST_STEP_BYTES.min(size - held))?;
+        let permit = Arc::clone(&self.reserve).try_acquire_many_owned(step as u32).ok()?;
+        Some(Grant { bytes: step, _permit: permit, lane_bytes: None })
     }
 
     /// As [`RequestMemory::take`], behind those who asked before.

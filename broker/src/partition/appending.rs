@@ -103,7 +103,7 @@ impl Partition {
             Durability::Async => {
                 let end = state.log.end();
                 // A roll is synced, as Kafka does, or a start would have to look through all of the segment.
-                (state.advance(end), state.is_sync_due(now_ms) || state.log.awaits_sync())
+                (state.advance(end), state.is_sync_due(&self.shared.dirty, now_ms) || state.log.awaits_sync())
             }
         };
         let schedule = wants_sync && !state.sync_queued;

@@ -48,8 +48,8 @@ use waiters::{Ready, Turn, Waiters};
 /// A write slower than this moves the partition's writes to a blocking thread for [`SLOW_FOR`].
 const SLOW_WRITE: Duration = Duration::from_millis(5);
 const SLOW_FOR: Duration = Duration::from_secs(1);
-/// Bytes written with `log.durability=async` after which a sync is queued all the same, to bound dirty memory.
-const ASYNC_SYNC_BYTES: u64 = 8 << 20;
+/// Unsynced bytes from which on the disk is taken to be busy.
+const BUSY_DISK_BYTES: u64 = 8 << 20;
 
 /// What all partitions of a broker share.
 pub(crate) struct PartitionShared {
@@ -180,7 +180,7 @@ impl Partition {
     /// free blocks, behind all that is being written: on a busy disk that took up to 400 ms.
     pub(crate) fn may_wait(&self, bytes: usize) -> bool {
         self.is_slow()
-            || bytes as u64 > self.room.load(Ordering::Relaxed) && self.shared.dirty.bytes() >= ASYNC_SYNC_BYTES
+            || bytes as u64 > self.room.load(Ordering::Relaxed) && self.shared.dirty.bytes() >= BUSY_DISK_BYTES
     }
 
     fn open_state(&self) -> Result<MutexGuard<'_, State>, AppendError> {
@@ -261,9 +261,9 @@ impl State {
     }
 
     /// Whether what was written with `log.durability=async` is to be synced now.
-    fn is_sync_due(&self, now_ms: i64) -> bool {
+    fn is_sync_due(&self, dirty: &DirtyBytes, now_ms: i64) -> bool {
         let config = self.log.config();
-        self.unsynced_bytes >= ASYNC_SYNC_BYTES
+        self.unsynced_bytes >= dirty.partition_limit()
             || self.log.has_unsynced_roll()
             || self.unsynced_records >= config.flush_messages
             || now_ms.saturating_sub(self.unsynced_since_ms) >= config.flush_ms

@@ -46,7 +46,7 @@ impl SyncJob for Partition {
             && match self.shared.durability {
                 _ if state.log.awaits_sync() => true,
                 Durability::Sync => state.log.end() != end,
-                Durability::Async => state.is_sync_due(now_ms()),
+                Durability::Async => state.is_sync_due(&self.shared.dirty, now_ms()),
             };
         state.sync_queued = again;
         self.defer_sync(&mut state);

@@ -175,6 +175,6 @@ fn an_append_may_wait_where_it_grows_the_file_while_the_disk_has_much_to_write()
     // However long that one took.
     partition.slow_until.store(0, Ordering::Relaxed);
     assert!(!partition.may_wait(4000), "the disk is idle");
-    partition.shared.dirty.add(ASYNC_SYNC_BYTES);
+    partition.shared.dirty.add(BUSY_DISK_BYTES);
     assert_eq!([3000, 4000].map(|bytes| partition.may_wait(bytes)), [false, true]);
 }

@@ -114,7 +114,8 @@ impl Partition {
     /// Queues a sync when `flush.ms` says that it is time.
     pub(crate) fn flush_when_due(self: &Arc<Self>, now_ms: i64) {
         let mut state = self.state.lock();
-        let is_due = state.closed.is_none() && state.unsynced_bytes > 0 && state.is_sync_due(now_ms);
+        let is_due =
+            state.closed.is_none() && state.unsynced_bytes > 0 && state.is_sync_due(&self.shared.dirty, now_ms);
         if !is_due || state.sync_queued {
             return;
         }

@@ -2,7 +2,8 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use pillion_wire::ErrorCode;
-use pillion_wire::messages::{FindCoordinatorRequest, JoinGroupRequest};
+use pillion_wire::messages::create_topics::CreatableTopic;
+use pillion_wire::messages::{CreateTopicsRequest, FindCoordinatorRequest, JoinGroupRequest};
 
 use super::member::{coordinator, heartbeat, join, join_request, sync};
 use super::support::{PATIENCE, TestBroker, metadata};
@@ -98,6 +99,12 @@ fn a_stop_does_not_wait_for_members_that_wait_for_others() {
 fn the_offsets_topic_is_made_with_the_first_coordinator_asked_for() {
     let broker = TestBroker::fresh(&[("offsets.topic.num.partitions", "7")]);
     let mut client = broker.client();
+    for name in ["__consumer_offsets", "__consumer.offsets"] {
+        let topic =
+            CreatableTopic { name: name.into(), num_partitions: 1, replication_factor: 1, ..Default::default() };
+        let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
+        assert_eq!(client.call(&request, 7).topics[0].error_code, ErrorCode::InvalidRequest.code());
+    }
     let before = metadata(&mut client, &["__consumer_offsets"]);
     assert_eq!(before.topics[0].error_code, ErrorCode::UnknownTopicOrPartition.code());
     let mut client = coordinator(&broker);

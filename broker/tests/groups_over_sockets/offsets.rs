@@ -139,3 +139,26 @@ fn a_commits_leader_epoch_is_the_one_its_consumer_read_in_whatever_the_brokers_i
     eventually("loading the group", || commit_in(&mut client, 0, 8) == 0);
     assert_eq!([0, 1, 2].map(|partition| epoch_of(&mut client, partition)), [8, 0, -1]);
 }
+
+#[test]
+fn offsets_whose_tombstones_were_lost_are_not_those_of_the_topics_successor() {
+    let (disk, root) = (pillion_broker::SimulatedDisk::new(), std::path::Path::new("/data"));
+    let config = super::support::config(root, &[("offsets.topic.num.partitions", "1")]);
+    let start = || TestBroker::try_start(std::sync::Arc::new(disk.clone()), config.clone()).expect("starts");
+    let broker = start();
+    let mut client = coordinator(&broker);
+    create_topic(&mut client, "orders", 1, &[]);
+    assert_eq!(commit(&mut client, "saga", "orders", 0, 7), 0);
+    let segment = root.join("__consumer_offsets-0/00000000000000000000.log");
+    disk.fail_writes_of(&segment, true);
+    delete_topic(&mut client, "orders");
+    let topic_id = create_topic(&mut client, "orders", 1, &[]);
+    let _ = broker.try_stop();
+    disk.fail_writes_of(&segment, false);
+
+    let broker = start();
+    let mut client = coordinator(&broker);
+    create_topic(&mut client, "other", 1, &[]);
+    eventually("loading the group", || commit(&mut client, "saga", "other", 0, 1) == 0);
+    assert_eq!(fetch(&mut client, "saga", ("orders", topic_id), 0, 9).committed_offset, -1);
+}

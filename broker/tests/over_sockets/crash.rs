@@ -75,3 +75,23 @@ fn topics_made_and_deleted_survive_power_cuts() {
         assert_eq!(offset, 0, "seed {seed}: the new topic has the old one's records");
     }
 }
+
+#[test]
+fn a_topic_made_again_before_a_power_cut_has_none_of_its_predecessors_records() {
+    for seed in 0..20 {
+        let machine = Machine::new();
+        let broker = machine.start();
+        let mut client = broker.client();
+        // The first deletion writes the checkpoint files, and syncs the directory by the way.
+        for _ in 0..2 {
+            create_topic(&mut client, "t", 1, &[]);
+            assert_eq!(produce(&mut client, "t", 0, batch(&["x"])).error_code, 0);
+            delete_topic(&mut client, "t");
+        }
+        create_topic(&mut client, "t", 1, &[]);
+        machine.crash(seed);
+        broker.abandon();
+        let machine = machine.rebooted();
+        assert_eq!(list_offset(&mut machine.start().client(), "t", 0, -1).offset, 0, "seed {seed}");
+    }
+}

@@ -9,8 +9,8 @@ use std::time::Duration;
 use pillion_wire::messages::{ApiVersionsRequest, MetadataRequest};
 
 use crate::support::{
-    Client, ServedProcess, TestBroker, batch, create_topic, eventually, frame, list_offset, metadata, produce,
-    produce_request,
+    Client, ServedProcess, TestBroker, batch, create_topic, eventually, fetch_request, frame, list_offset, metadata,
+    produce, produce_request,
 };
 
 const MIB: usize = 1 << 20;
@@ -153,8 +153,11 @@ fn answers_that_nobody_takes_stay_few() {
 
 #[test]
 fn unsynced_bytes_spread_thinly_over_many_partitions_stop_no_producer() {
-    let broker =
-        TestBroker::fresh(&[("log.durability", "async"), ("log.flush.offset.checkpoint.interval.ms", "3600000")]);
+    let broker = TestBroker::fresh(&[
+        ("log.durability", "async"),
+        ("log.max.unsynced.bytes", "67108864"),
+        ("log.flush.offset.checkpoint.interval.ms", "3600000"),
+    ]);
     let mut client = broker.client();
     create_topic(&mut client, "t", 40, &[]);
     // 80 MiB in all, and in no partition enough for a sync of its own.
@@ -163,5 +166,34 @@ fn unsynced_bytes_spread_thinly_over_many_partitions_stop_no_producer() {
         for partition in 0..40 {
             assert_eq!(produce(&mut client, "t", partition, half.clone()).base_offset, offset);
         }
+    }
+}
+
+#[test]
+fn a_fetch_of_many_partitions_does_not_wait_for_the_memory_that_producers_have() {
+    let broker = broker_with(256 << 10, &[("socket.frame.timeout.ms", "3600000")]);
+    create_topic(&mut broker.client(), "wide", 500, &[]);
+    let mut producer = broker.client();
+    producer.send_bytes(&large_produce(MIB)[..300_000]);
+    eventually("all memory being taken", || broker.request_bytes_in_use() >= MIB);
+    let mut request = fetch_request("wide", 0, 0);
+    let partition = |index| fetch_request("wide", index, 0).topics.remove(0).partitions;
+    request.topics[0].partitions = (0..500).flat_map(partition).collect();
+    assert_eq!(broker.client().call(&request, 12).responses[0].partitions.len(), 500);
+}
+
+#[test]
+fn running_out_of_descriptors_takes_no_partition_offline() {
+    let directory = tempfile::tempdir().expect("a temporary directory can be made");
+    let served = ServedProcess::start(directory.path(), &[]);
+    let mut client = Client::connect(served.address);
+    create_topic(&mut client, "t", 3, &[]);
+    // With one to spare the segment is opened, and its directory cannot be.
+    for spare in 0..3 {
+        served.limit_open_files(Some(served.open_files() + spare as usize));
+        let is_stored = produce(&mut client, "t", spare, batch(&["first"])).error_code == 0;
+        served.limit_open_files(None);
+        let answer = produce(&mut client, "t", spare, batch(&["second"]));
+        assert_eq!((answer.error_code, answer.base_offset), (0, i64::from(is_stored)), "{spare} to spare");
     }
 }

@@ -47,17 +47,30 @@ impl Log {
     }
 }
 
-/// Where the batches of a segment end that stand in it from `from` on, by their headers and offsets, and the offset
-/// behind the last one; an error where anything but zeroes follows.
-pub(super) fn end_of_batches(file: &Arc<dyn DiskFile>, base: i64, from: u64, length: u64) -> io::Result<(u64, i64)> {
+/// What the last batches of a segment say.
+pub(super) struct Tail {
+    /// Where they end in the file.
+    pub(super) position: u64,
+    /// The offset behind them.
+    pub(super) end: i64,
+    pub(super) max_timestamp: i64,
+}
+
+/// Walks the headers of a segment's batches from `from` on; an error where anything but zeroes follows them.
+pub(super) fn end_of_batches(file: &Arc<dyn DiskFile>, base: i64, from: u64, length: u64) -> io::Result<Tail> {
     let (mut scanner, mut least) = (BatchScanner::new(Arc::clone(file), from, length), base);
-    let mut at = from;
+    let (mut at, mut max_timestamp) = (from, -1);
     while let Some((_, header)) = scanner.next_header()?
         && header.base_offset >= least
     {
         (least, at) = (header.next_offset(), scanner.position());
+        max_timestamp = max_timestamp.max(header.max_timestamp);
     }
-    if is_zero(file, at, length)? { Ok((at, least)) } else { Err(damaged(base, at)) }
+    if is_zero(file, at, length)? {
+        Ok(Tail { position: at, end: least, max_timestamp })
+    } else {
+        Err(damaged(base, at))
+    }
 }
 
 /// The error of a segment that does not reach to the next one.

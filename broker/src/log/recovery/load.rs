@@ -101,8 +101,12 @@ impl Log {
                     let indexed = offsets.last().map_or(0, |last| u64::from(last.position));
                     let file = segment.file(&self.files)?;
                     match end_of_batches(&file, base, indexed, length) {
-                        Ok((_, end)) if trust.is_gapless && end < next => return Err(missing(base, end, next)),
-                        Ok((end, _)) if !trust.everything => segment.size = end,
+                        Ok(tail) if trust.is_gapless && tail.end < next => return Err(missing(base, tail.end, next)),
+                        // Retention would take the segment for older than it is.
+                        Ok(tail) if tail.max_timestamp > segment.max_timestamp.max(-1) => {
+                            return self.index_again(base, next, length, trust, now_ms);
+                        }
+                        Ok(tail) if !trust.everything => segment.size = tail.position,
                         Ok(_) => {}
                         // Either may be wrong, the index or the segment: making the index again tells which.
                         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
@@ -136,7 +140,7 @@ impl Log {
             quarantined: Vec::new(),
         };
         self.next_offset = base;
-        let (_, end) = end_of_batches(&self.files.open_existing(base, FileKind::Log)?, base, 0, length)?;
+        let end = end_of_batches(&self.files.open_existing(base, FileKind::Log)?, base, 0, length)?.end;
         if trust.is_gapless && end < next {
             return Err(missing(base, end, next));
         }

@@ -61,3 +61,20 @@ fn a_log_that_ends_behind_where_it_was_stopped_cleanly_is_damaged() {
     let opened = Log::open(files, Path::new(DIRECTORY), Uuid::from_u128(7), Arc::new(config()), opening);
     assert!(matches!(opened, Err(LogError::Shortened { expected: 39, .. })));
 }
+
+#[test]
+fn a_closed_time_index_that_lost_its_end_is_made_again() {
+    let (disk, small) = (SimulatedDisk::new(), || LogConfig { index_interval_bytes: 0, ..config() });
+    let mut log = open_with(&disk, false, 0, small());
+    for timestamp in 1..=12 {
+        append(&mut log, timestamp * 1_000, 3);
+    }
+    log.close().expect("closes");
+    let index = log.files.path(0, FileKind::TimeIndex);
+    let whole = disk.read_small(&index, 1 << 20).expect("reads").expect("is there");
+    for is_clean in [true, false] {
+        disk.replace_small(&index, &whole[..12]).expect("cuts");
+        let log = open_with(&disk, is_clean, 36, small());
+        assert_eq!(first_at_or_after(&log, 4_000, 36).map(|found| found.offset), Some(9));
+    }
+}

@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use rustix::process::{Pid, Resource, Rlimit, getrlimit, prlimit};
+
 /// The example `serve`, killed when dropped.
 pub(crate) struct ServedProcess {
     process: StartingProcess,
@@ -57,6 +59,13 @@ impl ServedProcess {
         let line = status.lines().find(|line| line.starts_with(name)).expect("the kernel tells");
         let kilobytes: u64 = line.split_whitespace().nth(1).and_then(|size| size.parse().ok()).expect("a number");
         kilobytes * 1024
+    }
+
+    /// Lets it have so many files and sockets open; `None` for as many as this process may.
+    pub(crate) fn limit_open_files(&self, count: Option<usize>) {
+        let maximum = getrlimit(Resource::Nofile).maximum;
+        let limit = Rlimit { current: count.map(|count| count as u64).or(maximum), maximum };
+        prlimit(Some(Pid::from_child(&self.process.0)), Resource::Nofile, limit).expect("it is our child");
     }
 
     /// Files and sockets it has open.
