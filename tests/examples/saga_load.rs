@@ -36,7 +36,9 @@ async fn main() -> Result<()> {
     let receiver = OtlpReceiver::start().await?;
     let endpoint = (std::env::var("SAGA_LOAD_SPANS").as_deref() != Ok("off")).then(|| receiver.endpoint());
     let options = SagaOptions { otlp_endpoint: endpoint, ..SagaOptions::default() };
-    let saga = Arc::new(Saga::start(Server::start().await?, options).await?);
+    // Postgres' own default; tests get along with less.
+    let postgres = Server::start_with(&["shared_buffers=128MB"]).await?;
+    let saga = Arc::new(Saga::start(postgres, options).await?);
     saga.database("inventory")
         .await?
         .batch_execute("INSERT INTO stock (sku, available) VALUES ('nail', 1000000)")

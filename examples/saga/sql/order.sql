@@ -1,11 +1,20 @@
 -- What the order service owns: its orders, and how each one's saga stands.
+
+-- Domains, for a table's own CHECKs are parsed and planned again by every statement that writes to it.
+DO $$ BEGIN
+    CREATE DOMAIN order_state AS text CHECK (VALUE IN ('PENDING', 'CONFIRMED', 'CANCELLED'));
+    CREATE DOMAIN saga_style AS text CHECK (VALUE IN ('choreographed', 'orchestrated'));
+    CREATE DOMAIN saga_state AS text CHECK (VALUE IN ('STARTED', 'COMPENSATING', 'COMPLETED', 'COMPENSATED', 'ABORTED'));
+EXCEPTION WHEN duplicate_object THEN NULL;
+END $$;
+
 CREATE TABLE IF NOT EXISTS orders (
     id           uuid PRIMARY KEY,
     customer     text NOT NULL,
     sku          text NOT NULL,
     quantity     integer NOT NULL CHECK (quantity > 0),
     amount_cents bigint NOT NULL CHECK (amount_cents >= 0),
-    state        text NOT NULL CHECK (state IN ('PENDING', 'CONFIRMED', 'CANCELLED')),
+    state        order_state NOT NULL,
     reason       text,
     created_at   timestamptz NOT NULL DEFAULT now(),
     updated_at   timestamptz NOT NULL DEFAULT now()
@@ -15,8 +24,8 @@ CREATE TABLE IF NOT EXISTS orders (
 CREATE TABLE IF NOT EXISTS sagas (
     order_id    uuid PRIMARY KEY REFERENCES orders (id),
     version     integer NOT NULL,
-    style       text NOT NULL CHECK (style IN ('choreographed', 'orchestrated')),
-    state       text NOT NULL CHECK (state IN ('STARTED', 'COMPENSATING', 'COMPLETED', 'COMPENSATED', 'ABORTED')),
+    style       saga_style NOT NULL,
+    state       saga_state NOT NULL,
     payment     text NOT NULL,
     stock       text NOT NULL,
     mail        text NOT NULL,

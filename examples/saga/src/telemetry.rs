@@ -24,7 +24,7 @@ use opentelemetry_sdk::metrics::SdkMeterProvider;
 use opentelemetry_sdk::trace::SdkTracerProvider;
 use tokio::runtime::Builder;
 use tracing::warn;
-use tracing_subscriber::filter::{EnvFilter, LevelFilter, Targets};
+use tracing_subscriber::filter::{EnvFilter, LevelFilter, Targets, filter_fn};
 use tracing_subscriber::layer::{Layer as _, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
 
@@ -119,7 +119,9 @@ fn start(name: &'static str) -> Result<Providers> {
         .event_format(LogFormat::new(service_name, std::env::var("LOG_FORMAT").is_ok_and(|format| format == "json")))
         .with_writer(std::io::stderr)
         .with_ansi(std::io::stderr().is_terminal())
-        .with_filter(EnvFilter::builder().parse(std::env::var("RUST_LOG").unwrap_or_else(|_| LOG_DEFAULT.into()))?);
+        .with_filter(EnvFilter::builder().parse(std::env::var("RUST_LOG").unwrap_or_else(|_| LOG_DEFAULT.into()))?)
+        // A line names its span by id alone; given spans, this layer would format every field of each.
+        .with_filter(filter_fn(|metadata| !metadata.is_span()));
     let measures = metrics.as_ref().map(Measures::new);
     tracing_subscriber::registry().with(spans).with(logs).with(bridge).with(measures).try_init()?;
     for name in crate::trace_context::unknown_propagators() {

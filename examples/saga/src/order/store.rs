@@ -64,7 +64,8 @@ pub(super) async fn insert(transaction: &Transaction<'_>, order: &Order, begun: 
     let insert = "WITH moved AS (
                     INSERT INTO sagas (order_id, version, style, state, payment, stock, mail, is_parked, attempts,
                                        due_ms, deadline_ms, reason, trace)
-                    VALUES ($1, 1 + $2::int4, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $17) RETURNING version)
+                    VALUES ($1, 1 + $2::int4, $3::text, $4::text, $5, $6, $7, $8, $9, $10, $11, $12, $17)
+                    RETURNING version)
                   INSERT INTO saga_log (order_id, version, line, saga, step, step_state, detail)
                   SELECT $1, version, line, saga, step, step_state, detail
                   FROM moved, unnest($13::text[], $14::text[], $15::text[], $16::text[]) WITH ORDINALITY
@@ -75,7 +76,8 @@ pub(super) async fn insert(transaction: &Transaction<'_>, order: &Order, begun: 
 /// Writes what has come of an input.
 pub(super) async fn update(transaction: &Transaction<'_>, stored: &Stored, moved: &Moved) -> Result<()> {
     let update = "WITH moved AS (
-                    UPDATE sagas SET version = version + 1, style = $3, state = $4, payment = $5, stock = $6, mail = $7,
+                    UPDATE sagas SET version = version + 1, style = $3::text, state = $4::text,
+                                     payment = $5, stock = $6, mail = $7,
                                      is_parked = $8, attempts = $9, due_ms = $10, deadline_ms = $11, reason = $12
                     WHERE order_id = $1 AND version = $2 RETURNING version)
                   INSERT INTO saga_log (order_id, version, line, saga, step, step_state, detail)
@@ -87,7 +89,7 @@ pub(super) async fn update(transaction: &Transaction<'_>, stored: &Stored, moved
 
 /// The order as its customer sees it.
 pub(super) async fn set_order_state(transaction: &Transaction<'_>, order: &Order, state: &str) -> Result<()> {
-    let update = "UPDATE orders SET state = $2, reason = $3, updated_at = now() WHERE id = $1 AND state <> $2";
+    let update = "UPDATE orders SET state = $2::text, reason = $3, updated_at = now() WHERE id = $1 AND state <> $2";
     execute(transaction, update, &[&order.order_id, &state, &order.reason]).await?;
     Ok(())
 }
