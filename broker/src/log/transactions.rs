@@ -19,6 +19,11 @@ impl Log {
         self.producers.first_unstable_offset()
     }
 
+    /// The commit marker at this offset would be written again if it were lost: its records are stable already.
+    pub(crate) fn settle_commit(&mut self, marker_offset: i64) {
+        self.producers.settle_commit(marker_offset);
+    }
+
     /// The high watermark moved.
     pub(crate) fn high_watermark_moved(&mut self, high_watermark: i64) {
         self.producers.high_watermark_moved(high_watermark);

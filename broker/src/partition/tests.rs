@@ -46,7 +46,8 @@ fn partition_with(disk: &SimulatedDisk, durability: Durability, config: LogConfi
     Arc::new(Partition::new("t".into(), 0, false, log, shared))
 }
 
-fn batch(producer: Option<BatchProducer>) -> (Bytes, BatchHeader) {
+/// A batch of one record.
+pub(crate) fn batch(producer: Option<BatchProducer>) -> (Bytes, BatchHeader) {
     let mut builder = BatchBuilder::new(Compression::None);
     builder.push(&Record { value: Some(Bytes::from(vec![1; 300])), ..Record::default() });
     let batch = builder.build(producer).expect("builds");

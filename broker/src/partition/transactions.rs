@@ -84,6 +84,19 @@ impl Partition {
         }
     }
 
+    /// Shows readers of committed records what the commit marker at this offset ends, without waiting for the marker's
+    /// sync. Only for a decision that is durable elsewhere, by which a start would write the marker again.
+    pub(crate) fn show_committed(&self, marker_offset: i64) {
+        let mut state = self.state.lock();
+        let (stable, high_watermark) = (state.last_stable_offset(), state.high_watermark.offset);
+        state.log.settle_commit(marker_offset);
+        if state.last_stable_offset() > stable {
+            let ready = state.waiters.up_to(high_watermark);
+            drop(state);
+            ready.run();
+        }
+    }
+
     /// The producers remembered here, by id: for administrators.
     pub(crate) fn producers(&self) -> Vec<ProducerSnapshotEntry> {
         self.state.lock().log.producers().snapshot()

@@ -24,7 +24,7 @@ pub(super) enum Turn {
 pub(crate) trait HighWatermarkWatcher: Send + Sync {
     /// Whether it needs no more telling.
     fn is_done(&self) -> bool;
-    /// The high watermark moved, or the partition went offline.
+    /// The high watermark or the last stable offset moved, or the partition went offline.
     fn moved(&self);
 }
 

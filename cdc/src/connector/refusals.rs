@@ -33,7 +33,9 @@ impl Refusals {
         if let Some((_, known)) = self.rows.iter_mut().find(|(known, _)| is_same(known, position)) {
             *known = Refusal { reason, is_final: true };
         } else if self.rows.len() < REFUSALS_MAX {
-            self.rows.push((position.clone(), Refusal { reason, is_final: false }));
+            // As a slice the id would keep all that was read with it in memory.
+            let id = position.id.as_deref().map(bytes::Bytes::copy_from_slice);
+            self.rows.push((RowPosition { id, ..position.clone() }, Refusal { reason, is_final: false }));
         }
     }
 

@@ -239,7 +239,8 @@ impl Place {
         match (&self.found, &self.held, isolation) {
             (Found::Refused(_), ..) | (.., Isolation::ReadUncommitted) => Ok(None),
             (Found::Records(records), Ok(held), Isolation::ReadCommitted) => {
-                let (from, end) = (self.wanted.fetch_offset, self.marks.last_stable_offset);
+                // Not by the marks, which were taken before the read: a transaction may have been aborted in between.
+                let (from, end) = (self.wanted.fetch_offset, held.offsets().last_stable_offset);
                 held.aborted_transactions(from, records.length(), end).map(Some)
             }
             (.., Isolation::ReadCommitted) => Ok(Some(Vec::new())),
@@ -305,3 +306,6 @@ fn diverging_epoch(held: &Partition, wanted: &Wanted) -> Option<EpochEndOffset> 
     let diverges = epoch < wanted.last_fetched_epoch || end_offset < wanted.fetch_offset;
     diverges.then_some(EpochEndOffset { epoch, end_offset })
 }
+
+#[cfg(test)]
+mod tests;

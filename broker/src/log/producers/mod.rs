@@ -141,6 +141,13 @@ impl ProducerStates {
         self.known.as_ref()?.transactions.first_unstable_offset()
     }
 
+    /// Settles the transaction that the marker at this offset commits, ahead of the high watermark.
+    pub(crate) fn settle_commit(&mut self, marker_offset: i64) {
+        if let Some(known) = &mut self.known {
+            known.transactions.settle_at(marker_offset);
+        }
+    }
+
     /// Settles the transactions whose markers are below the high watermark.
     pub(crate) fn high_watermark_moved(&mut self, high_watermark: i64) {
         if let Some(known) = &mut self.known {

@@ -57,6 +57,10 @@ impl Transactions {
         }
     }
 
+    pub(super) fn settle_at(&mut self, marker_offset: i64) {
+        self.unsettled.retain(|_, offset| *offset != marker_offset);
+    }
+
     pub(super) fn durable_below(&mut self, durable_end: i64) {
         if !self.undurable.is_empty() {
             self.undurable.retain(|_, marker_offset| *marker_offset >= durable_end);

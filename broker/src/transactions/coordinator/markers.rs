@@ -66,7 +66,12 @@ impl MarkerWriter {
             let (writing, of) = (Arc::clone(&writing), Arc::clone(&partition));
             let done = move |result| writing.one_done(&of, result);
             match written {
-                Ok(next_offset) => self.when_durable(&partition, next_offset, (producer.id, commit), done),
+                Ok(next_offset) => {
+                    if commit {
+                        partition.show_committed(next_offset - 1);
+                    }
+                    self.when_durable(&partition, next_offset, (producer.id, commit), done);
+                }
                 // It is there already, or one of a later epoch is, which ended the transaction too.
                 Err(AppendError::Marker(_)) => {
                     let log_end_offset = partition.offsets().log_end_offset;

@@ -233,3 +233,23 @@ async fn work_that_may_block_is_taken_from_any_thread() {
     drop(Arc::clone(&node.state));
     node.end();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_commit_is_shown_before_its_marker_is_synced_and_stays_when_that_is_lost_an_abort_waits() {
+    for (protocol, commit) in [(Classic, true), (EpochBump, true), (Classic, false)] {
+        let disk = SimulatedDisk::new();
+        let node = Node::start(&disk, 0).await;
+        let producer = open(&node, protocol).await;
+        disk.fail_syncs_of(FIRST, true);
+        assert!(node.end_transaction(producer, protocol, commit).await.is_err());
+        let first = node.offsets()[0];
+        assert_eq!((first.last_stable_offset, first.high_watermark), (i64::from(commit), 1));
+        node.end();
+        disk.fail_syncs_of(FIRST, false);
+        disk.crash(3);
+        let after = Node::start(&disk, 1).await;
+        after.until_stable("after the start").await;
+        assert_eq!(after.committed(0), Vec::from_iter(commit.then_some(1)));
+        after.end();
+    }
+}
