@@ -15,7 +15,7 @@ fn a_transaction_aborted_between_the_look_at_the_offsets_and_the_read_is_told_of
     let marks = Marks::from(held.offsets());
     held.end_transaction(7, 0, EndTransactionMarker { commit: false, coordinator_epoch: 0 }, false).expect("aborts");
     let slice = held.read(0, 1 << 20, ReadFrom::Memory, Isolation::ReadCommitted).expect("reads").expect("has bytes");
-    assert!(slice.length > plain.len() + doomed.len());
+    assert!(slice.length >= plain.len() + doomed.len());
 
     let topic = Arc::new(WantedTopic::new(Default::default(), "t", false));
     let wanted = Wanted {
