@@ -42,7 +42,11 @@ struct Running {
 
 impl Running {
     fn start(arguments: &[&str]) -> Self {
-        let mut child = pillion(arguments).spawn().unwrap();
+        Self::of(&mut pillion(arguments))
+    }
+
+    fn of(command: &mut Command) -> Self {
+        let mut child = command.spawn().unwrap();
         let mut stdout = BufReader::new(child.stdout.take().unwrap());
         let mut first_line = String::new();
         stdout.read_line(&mut first_line).unwrap();
@@ -247,4 +251,20 @@ fn cluster_of(pillion: Pid) -> String {
         }
     }
     panic!("pillion has no child called postgres");
+}
+
+#[test]
+fn the_limit_of_open_files_is_raised_as_far_as_it_may_be_and_a_low_one_is_said() {
+    let directory = tempfile::tempdir().unwrap();
+    let script = r#"ulimit -Sn 100 && ulimit -Hn 500 && exec "$0" broker --listen 127.0.0.1:0 --data-dir "$1""#;
+    let mut command = Command::new("sh");
+    command.args(["-c", script, env!("CARGO_BIN_EXE_pillion")]).arg(directory.path());
+    let mut broker = Running::of(command.stdout(Stdio::piped()).stderr(Stdio::piped()));
+    let limits = std::fs::read_to_string(format!("/proc/{}/limits", broker.child.id())).unwrap();
+    let open_files = limits.lines().find_map(|line| line.strip_prefix("Max open files")).unwrap();
+    assert_eq!(open_files.split_whitespace().collect::<Vec<_>>(), ["500", "500", "files"]);
+    let log = broker.child.stderr.take().unwrap();
+    broker.stop(Signal::TERM);
+    let log = std::io::read_to_string(log).unwrap();
+    assert!(log.contains("raise the hard limit"), "{log}");
 }

@@ -1,10 +1,11 @@
 //! A broker behind a proxy: ours, or Apache Kafka where `KAFKA_HOME` or `KAFKA_CLASSPATH` say where it is.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
+use pillion_test_postgres::HeldPort;
 use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::process::Command;
@@ -68,7 +69,7 @@ pub struct Cluster {
     folder: TempDir,
     address: SocketAddr,
     behind: SocketAddr,
-    controller: SocketAddr,
+    _ports: [HeldPort; 3],
     /// What connectors are told to come through.
     pub proxy: Proxy,
     program: Program,
@@ -81,7 +82,8 @@ impl Cluster {
     /// When it does not, with what it said.
     pub async fn start(kind: &Kind) -> Result<Self> {
         let folder = tempfile::tempdir()?;
-        let [address, behind, controller] = free_addresses()?;
+        let ports = [HeldPort::any()?, HeldPort::any()?, HeldPort::any()?];
+        let [address, behind, controller] = ports.each_ref().map(HeldPort::address);
         let proxy = Proxy::kafka(behind).await?;
         if !matches!(kind, Kind::Pillion) {
             std::fs::write(
@@ -95,7 +97,7 @@ impl Cluster {
             ensure!(output.status.success(), "Kafka's storage tool: {}", String::from_utf8_lossy(&output.stderr));
         }
         let program = launch(kind, folder.path(), [address, behind], &proxy)?;
-        let cluster = Self { kind: kind.clone(), folder, address, behind, controller, proxy, program };
+        let cluster = Self { kind: kind.clone(), folder, address, behind, _ports: ports, proxy, program };
         cluster.wait().await?;
         Ok(cluster)
     }
@@ -141,7 +143,7 @@ impl Cluster {
         let answers = wait_for("the broker to answer", || async {
             Ok(tokio::net::TcpStream::connect(self.behind).await.ok().map(drop))
         });
-        answers.await.with_context(|| format!("{:?}:\n{}", self.controller, self.log()))
+        answers.await.with_context(|| self.log())
     }
 }
 
@@ -214,9 +216,3 @@ appender.console.layout.pattern = [%d] %p %m (%c)%n
 rootLogger.level = WARN
 rootLogger.appenderRef.console.ref = console
 ";
-
-fn free_addresses() -> Result<[SocketAddr; 3]> {
-    let listen = || TcpListener::bind("127.0.0.1:0");
-    let listeners = [listen()?, listen()?, listen()?];
-    Ok([listeners[0].local_addr()?, listeners[1].local_addr()?, listeners[2].local_addr()?])
-}

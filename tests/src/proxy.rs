@@ -103,8 +103,13 @@ impl Proxy {
         });
         let proxy = Self { address: listener.local_addr()?, shared: Arc::clone(&shared) };
         tokio::spawn(async move {
-            while let Ok((client, _)) = listener.accept().await {
-                tokio::spawn(Arc::clone(&shared).serve(client));
+            loop {
+                match listener.accept().await {
+                    Ok((client, _)) => drop(tokio::spawn(Arc::clone(&shared).serve(client))),
+                    Err(error) => {
+                        break eprintln!("the proxy in front of {upstream} takes no more connections: {error}");
+                    }
+                }
             }
         });
         Ok(proxy)

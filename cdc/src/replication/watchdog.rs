@@ -116,6 +116,12 @@ async fn look(control: &Control, source: &Source) -> Result<(Lsn, Option<SlotSta
     let state = checks::slot_state(control, &source.slot).await?;
     let mut failures = Vec::new();
     checks::published(control.client(), source, &mut failures).await?;
+    if !failures.is_empty() {
+        // `pg_publication_tables` joins the catalog as it is now with the statement's snapshot: a table that is made anew
+        // and published between the two seems to be left out.
+        failures.clear();
+        checks::published(control.client(), source, &mut failures).await?;
+    }
     Ok((server_lsn, state, failures.first().map(ToString::to_string)))
 }
 

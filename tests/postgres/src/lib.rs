@@ -3,7 +3,8 @@
 //! Postgres refuses to run as root, so for root it runs as the user `postgres`, or `nobody` where there is none; its
 //! folder lies under the system's folder for temporary files, which every user may search.
 
-use std::net::TcpListener;
+mod port;
+
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -12,6 +13,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use tokio_postgres::{Client, NoTls};
 
+pub use port::HeldPort;
+
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A running server.
@@ -19,7 +22,7 @@ pub struct Server {
     binaries: PathBuf,
     user: Option<String>,
     folder: tempfile::TempDir,
-    port: u16,
+    port: HeldPort,
     settings: Vec<String>,
     process: Child,
 }
@@ -45,18 +48,19 @@ impl Server {
         let mut initdb = as_user(user.as_deref(), &binaries.join("initdb"));
         initdb.args(["--no-sync", "--auth=trust", "--username=postgres", "--encoding=UTF8", "--locale=C", "--pgdata"]);
         run(initdb.arg(&data))?;
-        let (port, process) = launch(&binaries, user.as_deref(), &data, None, &settings).await?;
+        let port = HeldPort::any()?;
+        let process = launch(&binaries, user.as_deref(), &data, port.address().port(), &settings).await?;
         Ok(Server { binaries, user, folder, port, settings, process })
     }
 
     /// Where it answers, for the superuser.
     pub fn url(&self) -> String {
-        format!("postgresql://postgres@127.0.0.1:{}/postgres", self.port)
+        format!("postgresql://postgres@{}/postgres", self.port.address())
     }
 
     /// A connection.
     pub async fn connect(&self) -> Result<Client> {
-        connect(self.port).await
+        connect(self.port.address().port()).await
     }
 
     /// The folder of its programs, which holds the clients too.
@@ -123,8 +127,9 @@ impl Server {
         // A killed server's children may hold its shared memory for a moment more.
         let deadline = Instant::now() + START_TIMEOUT;
         loop {
-            match launch(&self.binaries, self.user.as_deref(), &data, Some(self.port), &self.settings).await {
-                Ok((_, process)) => {
+            match launch(&self.binaries, self.user.as_deref(), &data, self.port.address().port(), &self.settings).await
+            {
+                Ok(process) => {
                     self.process = process;
                     return Ok(());
                 }
@@ -144,52 +149,39 @@ impl Drop for Server {
     }
 }
 
-async fn launch(
-    binaries: &Path,
-    user: Option<&str>,
-    data: &Path,
-    port: Option<u16>,
-    settings: &[String],
-) -> Result<(u16, Child)> {
+async fn launch(binaries: &Path, user: Option<&str>, data: &Path, port: u16, settings: &[String]) -> Result<Child> {
     let deadline = Instant::now() + START_TIMEOUT;
-    loop {
-        // Another process may take a free port before the server does; then another is tried.
-        let chosen = match port {
-            Some(port) => port,
-            None => TcpListener::bind("127.0.0.1:0")?.local_addr()?.port(),
-        };
-        let log = std::fs::File::options().create(true).append(true).open(data.with_file_name("server.log"))?;
-        let mut command = as_user(user, &binaries.join("postgres"));
-        command.arg("-D").arg(data);
-        for setting in [
-            "listen_addresses=127.0.0.1",
-            &format!("port={chosen}"),
-            "unix_socket_directories=",
-            "wal_level=logical",
-            "max_wal_senders=10",
-            "max_replication_slots=10",
-            "shared_buffers=16MB",
-        ] {
-            command.args(["-c", setting]);
-        }
-        for setting in settings {
-            command.args(["-c", setting]);
-        }
-        let mut process = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
-        while process.try_wait()?.is_none() {
-            if connect(chosen).await.is_ok() {
-                return Ok((chosen, process));
-            }
-            if Instant::now() > deadline {
-                process.kill()?;
-                process.wait()?;
-                bail!("Postgres did not answer in time");
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-        let log = std::fs::read_to_string(data.with_file_name("server.log")).unwrap_or_default();
-        ensure!(port.is_none() && log.contains("could not bind"), "Postgres did not start: {log}");
+    let log = std::fs::File::options().create(true).append(true).open(data.with_file_name("server.log"))?;
+    let mut command = as_user(user, &binaries.join("postgres"));
+    command.arg("-D").arg(data);
+    for setting in [
+        "listen_addresses=127.0.0.1",
+        &format!("port={port}"),
+        "unix_socket_directories=",
+        "wal_level=logical",
+        "max_wal_senders=10",
+        "max_replication_slots=10",
+        "shared_buffers=16MB",
+    ] {
+        command.args(["-c", setting]);
     }
+    for setting in settings {
+        command.args(["-c", setting]);
+    }
+    let mut process = command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).spawn()?;
+    while process.try_wait()?.is_none() {
+        if connect(port).await.is_ok() {
+            return Ok(process);
+        }
+        if Instant::now() > deadline {
+            process.kill()?;
+            process.wait()?;
+            bail!("Postgres did not answer in time");
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    let log = std::fs::read_to_string(data.with_file_name("server.log")).unwrap_or_default();
+    bail!("Postgres did not start: {log}")
 }
 
 async fn connect(port: u16) -> Result<Client> {

@@ -1,11 +1,10 @@
 //! The broker's disk is full: a small file system of its own, in a mount namespace of its own.
 
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
-use pillion_test_postgres::Server;
+use pillion_test_postgres::{HeldPort, Server};
 use pillion_tests::cluster::{Kind, pillion_command};
 use pillion_tests::program::{self, Program};
 use pillion_tests::proxy::Proxy;
@@ -69,16 +68,14 @@ async fn a_full_disk_of_the_broker_loses_and_repeats_nothing_once_there_is_room(
         return Ok(());
     };
     let postgres = Server::start().await?;
-    let (behind, proxy) = {
-        let behind = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
-        (behind, Proxy::kafka(behind).await?)
-    };
+    let (port, behind) = (HeldPort::any()?, HeldPort::any()?);
+    let proxy = Proxy::kafka(behind.address()).await?;
     let data = folder.path().join("data");
     let start = |listen: String| {
-        let command = disk.enter().map(|command| pillion_command(command, &data, &listen, behind, &proxy));
+        let command = disk.enter().map(|command| pillion_command(command, &data, &listen, behind.address(), &proxy));
         async move { Program::start("pillion broker", command?).await }
     };
-    let mut broker = start("127.0.0.1:0".to_owned()).await?;
+    let mut broker = start(port.address().to_string()).await?;
     let address = broker.first_line().to_owned();
     let connector = connector(&postgres.url(), &proxy.address().to_string(), &[])?;
     wait_for_slot(&postgres).await?;
