@@ -9,6 +9,7 @@
 //! Invariant: a saga's new state, its log and what it publishes are committed together, and only on top of the version
 //! they were decided upon.
 
+mod group_commit;
 mod leading;
 mod overdue;
 mod placing;
@@ -29,6 +30,7 @@ use crate::http::{serve, stop_on_signal};
 use crate::messaging::{InTransaction, Subscription, consume};
 use crate::settings::{Settings, variable};
 use crate::telemetry;
+use group_commit::GroupCommit;
 use leading::Leader;
 use saga::Limits;
 
@@ -53,6 +55,7 @@ const SUBSCRIPTION: Subscription = Subscription {
 struct Orders {
     database: Database,
     limits: Limits,
+    group_commit: GroupCommit,
 }
 
 /// The whole program.
@@ -76,7 +79,8 @@ async fn run(settings: &Settings) -> Result<()> {
     if settings.migrate_only {
         return Ok(());
     }
-    let orders = Orders { database: database.clone(), limits };
+    let orders =
+        Orders { database: database.clone(), limits, group_commit: GroupCommit::start(database.clone(), limits) };
     let routes = Router::new()
         .route("/orders", post(placing::place_order))
         .route("/orders/{id}", get(views::show_order))

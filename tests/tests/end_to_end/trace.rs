@@ -1,8 +1,9 @@
 //! One trace from the HTTP request through outbox, relay and topics to the saga's last effect.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use anyhow::{Context, Result};
+use futures_util::future::try_join_all;
 use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use pillion_test_postgres::Server;
 use pillion_tests::otlp::{OtlpReceiver, ReceivedSpan};
@@ -172,6 +173,35 @@ async fn a_paused_database_answers_500_within_five_seconds_and_its_span_holds_th
     proxy.hold_requests(false);
     let order_id = saga.place("choreographed", "ada", "bicycle").await?;
     assert_eq!(saga.ended(&order_id).await?["saga"]["state"], "COMPLETED", "and goes on afterwards");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn orders_that_share_a_commit_keep_their_own_traces_and_none_is_taken_if_it_fails() -> Result<()> {
+    let receiver = OtlpReceiver::start().await?;
+    let saga = traced_saga(&receiver).await?;
+    let order = json!({"customer": "ada", "sku": "unicorn", "quantity": 1, "amountCents": 1000});
+    let at_once = || try_join_all((0..20).map(|_| saga.request("order", "POST /orders", &[], Some(&order))));
+    let client = saga.database("order").await?;
+    let first_events =
+        "SELECT xmin::text, tracingspancontext FROM outbox WHERE type = 'OrderPlaced' AND aggregateid = $1";
+    wait_for("orders to share a transaction", || async {
+        let (answers, mut transactions) = (at_once().await?, HashSet::<String>::new());
+        for (status, answer) in &answers {
+            assert_eq!(*status, 202);
+            let event = client.query_one(first_events, &[&answer["orderId"].as_str()]).await?;
+            assert!(event.get::<_, &str>(1).contains(answer["traceId"].as_str().context("a trace")?), "{answer}");
+            transactions.insert(event.get(0));
+        }
+        Ok((transactions.len() < answers.len()).then_some(()))
+    })
+    .await?;
+
+    let failing_commit = "CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE ''no''; END';
+        CREATE CONSTRAINT TRIGGER refuse AFTER INSERT ON orders INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION refuse()";
+    client.batch_execute(failing_commit).await?;
+    let answers = at_once().await?;
+    assert!(answers.iter().all(|(status, _)| *status == 500), "{answers:?}");
     Ok(())
 }
 

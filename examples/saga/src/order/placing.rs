@@ -5,15 +5,12 @@ use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
-use futures_util::future::try_join;
 use serde::Deserialize;
 use serde_json::json;
 use tracing::info_span;
 use uuid::Uuid;
 
-use super::saga::Saga;
-use super::{Orders, leading, store};
-use crate::database::{begin, commit};
+use super::Orders;
 use crate::events::{Order, Style};
 use crate::http::Failure;
 use crate::trace_context;
@@ -50,18 +47,9 @@ pub(super) async fn place_order(State(orders): State<Orders>, Json(new): Json<Ne
         style: new.style,
         reason: None,
     };
-    create_order(&orders, &order).traced(info_span!("create order", order.id = %order.order_id)).await?;
+    let order_id = order.order_id;
+    orders.group_commit.create(order).traced(info_span!("create order", order.id = %order_id)).await?;
     let trace_id = trace_context::current_trace_id().map(|id| id.to_string());
-    let body = json!({ "orderId": order.order_id, "traceId": trace_id, "style": order.style });
+    let body = json!({ "orderId": order_id, "traceId": trace_id, "style": new.style });
     Ok((StatusCode::ACCEPTED, Json(body)).into_response())
-}
-
-async fn create_order(orders: &Orders, order: &Order) -> Result<()> {
-    let begun = Saga::begin(order.style, &orders.limits, leading::now());
-    let mut connection = orders.database.connection().await?;
-    let transaction = begin(&mut connection).await?;
-    let trace = trace_context::to_keep();
-    // Neither waits for the other's answer.
-    try_join(store::insert(&transaction, order, &begun, &trace), leading::publish(&transaction, order, &begun)).await?;
-    commit(transaction).await
 }
