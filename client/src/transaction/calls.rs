@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pillion_wire::messages::{
-    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest, TxnOffsetCommitRequest,
+    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, DescribeTransactionsRequest, EndTxnRequest,
+    InitProducerIdRequest, TxnOffsetCommitRequest,
 };
 use pillion_wire::{ErrorCode, Request as WireRequest};
 
 use super::error::{AbortCause, TransactionError};
 use super::machine::{End, Failure, Protocol};
+use super::markers::Markers;
 use super::requests::{self, GroupOffsets};
 use super::verdict::{Call, Verdict, judge};
 use crate::client::ClientShared;
@@ -36,6 +38,7 @@ pub(super) struct Calls {
     pub(super) transaction_timeout_ms: i32,
     /// How long a request is tried.
     pub(super) max_block: Duration,
+    pub(super) markers: Markers,
 }
 
 /// A request that failed for good.
@@ -139,7 +142,19 @@ impl Calls {
             }
             _ => identity,
         };
+        if next == Protocol::V2 {
+            self.markers.written(self).await;
+        }
         Ok((identity, next))
+    }
+
+    /// Whether the coordinator says that the last transaction is decided and not complete. It is asked once.
+    pub(super) async fn is_being_completed(&self) -> bool {
+        let build = |_| DescribeTransactionsRequest { transactional_ids: vec![self.transactional_id.clone()] };
+        let asked = self.attempt((CoordinatorKind::Transaction, &self.transactional_id), (0, 0), &build).await;
+        asked.is_ok_and(|(answer, ..)| {
+            answer.transaction_states.iter().any(|state| state.transaction_state.starts_with("Prepare"))
+        })
     }
 
     async fn transaction<R: WireRequest>(

@@ -20,6 +20,7 @@ mod config;
 mod driver;
 mod error;
 mod machine;
+mod markers;
 mod requests;
 mod shared;
 mod verdict;
@@ -37,6 +38,7 @@ pub use error::{AbortCause, TransactionError, TransactionErrorClass};
 use calls::{CallError, Calls};
 use driver::{Command, Driver, Told};
 use machine::End;
+use markers::Markers;
 use requests::GroupOffsets;
 use shared::{Commands, Filling, Shared};
 
@@ -69,6 +71,7 @@ impl TransactionalProducer {
             transactional_id: transactional_id.clone(),
             transaction_timeout_ms: i32::try_from(config.transaction_timeout.as_millis()).unwrap_or(i32::MAX),
             max_block: config.max_block,
+            markers: Markers::default(),
         });
         let initialized = calls.initialize(None).await.map_err(|error| match error {
             CallError::Unreachable { waited, source, .. } => {

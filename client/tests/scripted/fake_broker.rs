@@ -153,7 +153,7 @@ impl FakeBroker {
         self.with_coordinator(|coordinator| coordinator.requests.clone())
     }
 
-    fn with_coordinator<T>(&self, look: impl FnOnce(&mut Coordinator) -> T) -> T {
+    pub(crate) fn with_coordinator<T>(&self, look: impl FnOnce(&mut Coordinator) -> T) -> T {
         look(self.state.lock().unwrap().coordinator.as_mut().unwrap())
     }
 

@@ -76,6 +76,26 @@ async fn version_2_ends_with_a_new_epoch_and_adds_no_partitions() {
     client.shutdown().await;
 }
 
+/// Commits 40 transactions; how often the coordinator was asked about markers, and how many batches came before them.
+async fn with_markers_that_lag(lag: usize) -> (usize, usize) {
+    let (broker, client) = start(true, 0).await;
+    broker.with_coordinator(|coordinator| coordinator.markers.lag = lag);
+    let producer = producer(&client).await;
+    for round in 0..40 {
+        commit(&producer, round..round + 1).await;
+    }
+    assert_eq!(broker.committed(1).len(), 40);
+    client.shutdown().await;
+    broker.with_coordinator(|coordinator| (coordinator.markers.looks, coordinator.markers.batches_held))
+}
+
+#[tokio::test]
+async fn markers_are_waited_for_only_where_they_follow_the_answer_and_not_for_ever() {
+    assert_eq!(with_markers_that_lag(2).await, (3 * 40, 0));
+    assert_eq!(with_markers_that_lag(0).await, (8, 0));
+    assert_eq!(with_markers_that_lag(usize::MAX).await.1, 39);
+}
+
 #[tokio::test]
 async fn version_1_adds_partitions_and_keeps_its_epoch() {
     let (broker, client) = start(false, 0).await;

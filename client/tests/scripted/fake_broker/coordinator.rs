@@ -6,10 +6,12 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use pillion_wire::messages::add_partitions_to_txn::{AddPartitionsToTxnPartitionResult, AddPartitionsToTxnTopicResult};
 use pillion_wire::messages::api_versions::{ApiVersion, FinalizedFeatureKey};
+use pillion_wire::messages::describe_transactions::TransactionState;
 use pillion_wire::messages::find_coordinator::Coordinator as Found;
 use pillion_wire::messages::{
-    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, ApiVersionsResponse, EndTxnRequest, EndTxnResponse,
-    FindCoordinatorRequest, FindCoordinatorResponse, InitProducerIdRequest, InitProducerIdResponse,
+    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, ApiVersionsResponse, DescribeTransactionsRequest,
+    DescribeTransactionsResponse, EndTxnRequest, EndTxnResponse, FindCoordinatorRequest, FindCoordinatorResponse,
+    InitProducerIdRequest, InitProducerIdResponse,
 };
 use pillion_wire::records::read_batch;
 use pillion_wire::{ApiMessage, Chunk, ErrorCode, Reader};
@@ -19,7 +21,28 @@ use super::{Action, NODE, Script, answer, body};
 /// The epoch that is not given any more: it is the one that fences.
 const EPOCH_END: i16 = i16::MAX;
 
+/// How a transaction's markers follow the answer to its end.
+#[derive(Default)]
+pub(crate) struct Markers {
+    /// They are written when they were asked about so often, or when a batch comes and is held for them.
+    pub(crate) lag: usize,
+    left: usize,
+    pub(crate) looks: usize,
+    pub(crate) batches_held: usize,
+}
+
+impl Markers {
+    fn describe(&mut self) -> DescribeTransactionsResponse {
+        let transaction_state = if self.left > 0 { "PrepareCommit" } else { "CompleteCommit" }.to_owned();
+        self.looks += 1;
+        self.left = self.left.saturating_sub(1);
+        let transaction_states = vec![TransactionState { transaction_state, ..Default::default() }];
+        DescribeTransactionsResponse { transaction_states, ..Default::default() }
+    }
+}
+
 pub(crate) struct Coordinator {
+    pub(crate) markers: Markers,
     /// Whether transactions are of version 2.
     second: bool,
     id: i64,
@@ -40,6 +63,7 @@ pub(crate) struct Coordinator {
 impl Coordinator {
     pub(super) fn new(second: bool, epoch: i16, partitions: usize) -> Self {
         Self {
+            markers: Markers::default(),
             second,
             id: 500,
             epoch,
@@ -65,6 +89,9 @@ impl Coordinator {
         reader: &mut Reader<'_>,
         port: u16,
     ) -> Option<(Action, Vec<Chunk>)> {
+        if key == DescribeTransactionsRequest::KEY {
+            return Some((Action::Serve, answer(&self.markers.describe(), version, correlation_id)));
+        }
         let keys = [FindCoordinatorRequest::KEY, InitProducerIdRequest::KEY, AddPartitionsToTxnRequest::KEY];
         if !keys.contains(&key) && key != EndTxnRequest::KEY {
             return None;
@@ -108,6 +135,7 @@ impl Coordinator {
         }
         if self.second {
             self.ongoing = true;
+            self.markers.batches_held += usize::from(std::mem::take(&mut self.markers.left) > 0);
         } else {
             assert!(self.partitions.contains(&partition), "{partition} was not added");
         }
@@ -169,6 +197,7 @@ impl Coordinator {
             None => {
                 self.last_end = Some((identity.0, identity.1, asked.committed));
                 self.finish(asked.committed);
+                self.markers.left = self.markers.lag;
                 if self.second {
                     self.bump();
                 }
@@ -230,6 +259,7 @@ pub(super) fn api_versions(second: bool, version: i16, id: i32) -> Vec<Chunk> {
     ];
     let mut response = ApiVersionsResponse { api_keys, ..Default::default() };
     if second {
+        response.api_keys.push(api(65, 0, 0));
         let name = "transaction.version".to_owned();
         response.finalized_features = vec![FinalizedFeatureKey { name, max_version_level: 2, min_version_level: 2 }];
         response.finalized_features_epoch = 1;
