@@ -26,6 +26,8 @@ use crate::router::{OutboxEvent, Poison, PoisonContent, RouteError};
 const KNOWN_TOPICS_MAX: usize = 10_000;
 /// In the middle of a transaction the time is looked at once in so many rows.
 const ROWS_BETWEEN_LOOKS: u64 = 256;
+/// No topic in earnest use takes less.
+const SMALL_EVENT_BYTES: usize = 4096;
 
 /// The transaction being received.
 pub(super) struct OpenTransaction {
@@ -98,6 +100,9 @@ impl<S: ReplicationSession, P: Publisher> Stream<'_, S, P> {
             return self.poison(position, refusal.reason.into(), poison).await;
         }
         match self.router.route(&layout, row, commit_time_micros.div_euclid(1000)) {
+            Ok(event) if may_be_refused(&event) => {
+                Box::pin(self.publish_if_taken(event, position, commit_time_micros, poison)).await
+            }
             Ok(event) => self.publish(event, position, commit_time_micros).await,
             Err(error) => self.poison(position, error.into(), poison).await,
         }
@@ -135,6 +140,9 @@ impl<S: ReplicationSession, P: Publisher> Stream<'_, S, P> {
             return self.poison(position, RouteError::TooLarge { bytes }.into(), poison).await;
         }
         match self.router.route_emitted(content, commit_time_micros.div_euclid(1000)) {
+            Ok(event) if may_be_refused(&event) => {
+                Box::pin(self.publish_if_taken(event, position, commit_time_micros, poison)).await
+            }
             Ok(event) => self.publish(event, position, commit_time_micros).await,
             Err(error) => self.poison(position, error.into(), poison).await,
         }
@@ -171,6 +179,24 @@ impl<S: ReplicationSession, P: Publisher> Stream<'_, S, P> {
             self.confirm();
         }
         Ok(())
+    }
+
+    /// A record that the broker refuses spoils its transaction, and holds up the rows behind it for two sessions.
+    async fn publish_if_taken(
+        &mut self,
+        event: OutboxEvent,
+        position: RowPosition,
+        commit_time_micros: i64,
+        content: PoisonContent<'_>,
+    ) -> Result<(), Ended> {
+        self.config.status.received(commit_time_micros.div_euclid(1000));
+        if let Err(error) = self.ensure_topic(&event.topic).await {
+            return self.not_sent(position, error);
+        }
+        match self.broker.patiently(SILENCE, self.publisher.foreseen_refusal(&event)).await {
+            Some(reason) => self.poison(position, reason.into(), content).await,
+            None => self.publish(event, position, commit_time_micros).await,
+        }
     }
 
     async fn publish(
@@ -305,6 +331,11 @@ impl<S: ReplicationSession, P: Publisher> Stream<'_, S, P> {
         self.unit.count_dead_letter();
         self.publish(event, position, commit_time_micros).await
     }
+}
+
+/// Whether its topic's settings are worth a look before it is sent.
+fn may_be_refused(event: &OutboxEvent) -> bool {
+    event.key.is_none() || event.size() > SMALL_EVENT_BYTES
 }
 
 fn diverged(divergence: Divergence) -> Ended {

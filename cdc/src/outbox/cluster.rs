@@ -64,7 +64,10 @@ async fn connect(config: &ConnectorConfig) -> Result<KafkaClient, String> {
 async fn progress_of(client: &KafkaClient, source: &SourceName) -> Result<Option<Progress>, String> {
     let topic = source.progress_topic();
     match client.admin().describe_topics(std::slice::from_ref(&topic)).await {
-        Ok(_) => progress::read(client, &topic).await.map_err(|error| causes::text(&error)),
+        Ok(_) => Ok(progress::read(client, &topic)
+            .await
+            .map_err(|error| causes::text(&error))?
+            .map(|(progress, _)| progress)),
         Err(error) if is_missing(&error) => Ok(None),
         Err(error) => Err(causes::text(&error)),
     }

@@ -5,7 +5,9 @@
 
 use std::time::Duration;
 
-use pillion_client::{AdminError, Assignment, Client, ClientError, ConsumerConfig, IsolationLevel, Offset};
+use pillion_client::{
+    AdminError, Assignment, Client, ClientError, ConsumedRecord, ConsumerConfig, Header, IsolationLevel, Offset,
+};
 use thiserror::Error;
 use tokio::time::Instant;
 
@@ -60,11 +62,11 @@ pub(crate) enum ReadingError {
     },
 }
 
-/// The last committed progress record of topic `topic`, which exists; `None` when it has none.
+/// The last committed progress record of topic `topic`, which exists, and its headers; `None` when it has none.
 ///
 /// # Errors
 /// [`ReadingError`].
-pub(crate) async fn read(client: &Client, topic: &str) -> Result<Option<Progress>, ReadingError> {
+pub(crate) async fn read(client: &Client, topic: &str) -> Result<Option<(Progress, Vec<Header>)>, ReadingError> {
     let deadline = Instant::now() + TIMEOUT;
     let offsets = |source| ReadingError::Offsets { topic: topic.to_owned(), source };
     let first =
@@ -75,9 +77,11 @@ pub(crate) async fn read(client: &Client, topic: &str) -> Result<Option<Progress
     let mut until = end;
     while until > start {
         let from = start.max(end.saturating_sub(window));
-        if let Some((offset, value)) = last_between(client, topic, (from, until), deadline).await? {
-            let decoded = record::decode(&value);
-            return decoded.map(Some).map_err(|source| ReadingError::Record {
+        if let Some(ConsumedRecord { offset, value, headers, .. }) =
+            last_between(client, topic, (from, until), deadline).await?
+        {
+            let decoded = record::decode(&value.unwrap_or_default());
+            return decoded.map(|progress| Some((progress, headers))).map_err(|source| ReadingError::Record {
                 topic: topic.to_owned(),
                 offset,
                 source,
@@ -95,7 +99,7 @@ async fn last_between(
     topic: &str,
     (from, until): (i64, i64),
     deadline: Instant,
-) -> Result<Option<(i64, bytes::Bytes)>, ReadingError> {
+) -> Result<Option<ConsumedRecord>, ReadingError> {
     let failed = |source| ReadingError::Client { topic: topic.to_owned(), source };
     let config = ConsumerConfig {
         isolation_level: IsolationLevel::ReadCommitted,
@@ -108,9 +112,7 @@ async fn last_between(
     let mut last = None;
     loop {
         let records = consumer.poll(POLL).await.map_err(failed)?;
-        for record in records.into_iter().filter(|record| record.offset < until) {
-            last = Some((record.offset, record.value.unwrap_or_default()));
-        }
+        last = records.into_iter().rfind(|record| record.offset < until).or(last);
         if consumer.position(topic, 0).is_some_and(|position| position >= until) {
             return Ok(last);
         }

@@ -105,6 +105,12 @@ pub trait Publisher: Send + Sync {
     /// [`PublishError`].
     fn ensure_topic(&mut self, topic: &str) -> impl Future<Output = Result<(), PublishError>> + Send;
 
+    /// Why the event's topic, which exists, is sure to refuse it; `None` also where that cannot be told. May ask the
+    /// cluster.
+    fn foreseen_refusal(&mut self, _event: &OutboxEvent) -> impl Future<Output = Option<String>> + Send {
+        async { None }
+    }
+
     /// Queues a record, waiting while too many are queued. Its acknowledgement is given where it is wanted, and where
     /// the commit's outcome does not stand for it.
     ///

@@ -41,10 +41,7 @@ pub enum ProduceError {
         partition: i32,
     },
     /// The topic has another number of partitions than when the producer began to send to it, and keys must stay.
-    #[error(
-        "topic {topic} has {now} partitions and had {before}: keys would go to other partitions; let its readers finish \
-         what is there, then restart to go on with the new number"
-    )]
+    #[error("topic {topic} has {now} partitions and had {before}: keys would go to other partitions")]
     PartitionsChanged {
         /// The topic's name.
         topic: String,

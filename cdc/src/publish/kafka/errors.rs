@@ -4,6 +4,7 @@ use pillion_client::{
     AbortCause, AdminError, ClientError, ErrorCode, ProduceError, TransactionError, TransactionErrorClass,
 };
 
+use super::partition_counts::PartitionsChanged;
 use crate::progress::ReadingError;
 use crate::publish::PublishError;
 
@@ -32,33 +33,30 @@ pub(super) fn of_produce(error: ProduceError) -> PublishError {
         | ProduceError::UnknownPartition { .. }
         | ProduceError::Records(_) => PublishError::RecordRefused(error.into()),
         // Keys would move to other partitions, past what readers have not seen of them yet.
-        ProduceError::PartitionsChanged { .. } => PublishError::Refused(error.into()),
-        // Another record's failure, which that record's own acknowledgement tells.
-        ProduceError::TransactionAborted { ref source } if is_record(source) => {
-            PublishError::TransactionRefused(error.into())
+        ProduceError::PartitionsChanged { topic, before, now } => {
+            PublishError::Refused(PartitionsChanged { topic, before, now }.into())
         }
-        ProduceError::TransactionAborted { .. } => PublishError::Unavailable(error.into()),
+        ProduceError::TransactionAborted { ref source } => of_abort(&source.clone(), error),
         _ => of_code(error.error_code(), error),
     }
 }
 
-/// Whether a transaction is aborted because one of its records will never be taken.
-fn is_record(cause: &AbortCause) -> bool {
-    match cause {
-        AbortCause::Record(error) => matches!(of_produce(error.clone()), PublishError::RecordRefused(_)),
-        _ => false,
+/// `error` tells of a transaction that was aborted for `cause`.
+fn of_abort<E: std::error::Error + Send + Sync + 'static>(cause: &AbortCause, error: E) -> PublishError {
+    let AbortCause::Record(record) = cause else { return PublishError::Unavailable(error.into()) };
+    match of_produce(record.clone()) {
+        // Which record it was, its own acknowledgement tells.
+        PublishError::RecordRefused(_) => PublishError::TransactionRefused(error.into()),
+        refused @ PublishError::Refused(_) => refused,
+        _ => PublishError::Unavailable(error.into()),
     }
 }
 
 pub(super) fn of_transaction(error: TransactionError) -> PublishError {
     if let TransactionError::Aborted { source, .. } = &error
-        && let AbortCause::Record(record) = &**source
+        && matches!(**source, AbortCause::Record(_))
     {
-        return match of_produce(record.clone()) {
-            PublishError::RecordRefused(_) => PublishError::TransactionRefused(error.into()),
-            PublishError::Refused(_) => PublishError::Refused(error.into()),
-            _ => PublishError::Unavailable(error.into()),
-        };
+        return of_abort(&source.clone(), error);
     }
     match error.class() {
         TransactionErrorClass::InvalidConfiguration => PublishError::Refused(error.into()),

@@ -2,14 +2,18 @@
 //! they amount to (exactly once), or idempotently (at least once).
 
 mod errors;
+mod partition_counts;
+mod topic_rules;
 mod topics;
 mod transactional;
 
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use pillion_client::{
     Client, ClientConfig, DeliveryHandle, Header, Producer, ProducerConfig, ProducerRecord, TransactionOutcome,
 };
@@ -19,6 +23,7 @@ use crate::config::{ConnectorConfig, Delivery, OnPartitionsChanged};
 use crate::progress::{Progress, SourceName};
 use crate::router::OutboxEvent;
 use errors::{of_client, of_produce, of_transaction};
+use partition_counts::PartitionCounts;
 use topics::Topics;
 use transactional::Transactions;
 
@@ -28,6 +33,8 @@ mod tests;
 /// The cluster a configuration names.
 pub(crate) struct KafkaCluster {
     config: ConnectorConfig,
+    /// Of all its publishers; `None` where keys may move.
+    partition_counts: Option<Arc<Mutex<PartitionCounts>>>,
 }
 
 /// A client with its producer.
@@ -55,7 +62,8 @@ pub(crate) enum KafkaOutcome {
 
 impl KafkaCluster {
     pub(crate) fn new(config: &ConnectorConfig) -> KafkaCluster {
-        KafkaCluster { config: config.clone() }
+        let partition_counts = (config.on_partitions_changed == OnPartitionsChanged::Stop).then(Arc::default);
+        KafkaCluster { config: config.clone(), partition_counts }
     }
 
     /// How to reach the cluster.
@@ -71,8 +79,7 @@ impl KafkaCluster {
     /// Memory for what is in flight, or for one row that is larger than all of that.
     fn producer_config(&self) -> ProducerConfig {
         let buffer_memory = self.config.bytes_in_flight_max.max(self.config.row_bytes_max + ROW_OVERHEAD);
-        let keeps_partitions = self.config.on_partitions_changed == OnPartitionsChanged::Stop;
-        ProducerConfig { buffer_memory, keeps_partitions, ..ProducerConfig::default() }
+        ProducerConfig { buffer_memory, keeps_partitions: self.partition_counts.is_some(), ..ProducerConfig::default() }
     }
 }
 
@@ -81,7 +88,7 @@ impl Cluster for KafkaCluster {
 
     async fn connect(&self, source: &SourceName) -> Result<KafkaPublisher, PublishError> {
         let client = Client::connect(self.client_config()).await.map_err(of_client)?;
-        let topics = Topics::new(client.admin(), &self.config);
+        let topics = Topics::new(client.admin(), &self.config, self.partition_counts.clone());
         // A producer of its own each time: what an earlier one had queued must not come after what is sent again.
         let producer = match self.config.delivery {
             Delivery::AtLeastOnce => KafkaProducer::Idempotent(client.producer(self.producer_config())),
@@ -122,6 +129,10 @@ impl Publisher for KafkaPublisher {
         self.topics.ensure(topic).await
     }
 
+    async fn foreseen_refusal(&mut self, event: &OutboxEvent) -> Option<String> {
+        self.topics.refusal(event).await
+    }
+
     async fn send(&mut self, event: OutboxEvent, asked: Asked) -> Result<Option<KafkaAcknowledgement>, PublishError> {
         let record = record(event);
         let handle = match &mut self.producer {
@@ -142,7 +153,7 @@ impl Publisher for KafkaPublisher {
         match &mut self.producer {
             KafkaProducer::Idempotent(_) => Ok(KafkaOutcome::Acknowledged),
             KafkaProducer::Transactional(transactions) => {
-                transactions.commit(progress).await.map(KafkaOutcome::Transaction)
+                transactions.commit(progress, self.topics.progress_headers()).await.map(KafkaOutcome::Transaction)
             }
         }
     }

@@ -1,8 +1,9 @@
 use std::time::Duration;
 
-use pillion_client::{ErrorCode, ProduceError};
+use pillion_client::{AbortCause, ErrorCode, ProduceError};
 
 use super::of_produce;
+use super::partition_counts::PartitionCounts;
 use crate::publish::PublishError;
 
 fn refused(code: ErrorCode) -> PublishError {
@@ -31,4 +32,22 @@ fn everything_else_is_tried_again_with_a_new_producer() {
     assert!(matches!(of_produce(timeout), PublishError::Unavailable(_)));
     let fatal = ProduceError::Fatal { topic: "t".to_owned(), partition: 0, code: ErrorCode::OutOfOrderSequenceNumber };
     assert!(matches!(of_produce(fatal), PublishError::Unavailable(_)));
+}
+
+#[test]
+fn a_transaction_that_was_aborted_for_a_refusal_of_the_connector_is_not_tried_again() {
+    let cause = ProduceError::Topic { topic: "t".to_owned(), code: ErrorCode::TopicAuthorizationFailed };
+    let aborted = ProduceError::TransactionAborted { source: AbortCause::Record(cause).into() };
+    assert!(matches!(of_produce(aborted), PublishError::Refused(_)));
+}
+
+#[test]
+fn numbers_of_partitions_are_held_for_many_topics_and_handed_on_for_the_first() {
+    let mut counts = PartitionCounts::default();
+    let topics: Vec<String> = (0..200).map(|number| format!("topic-{number}")).collect();
+    topics.iter().for_each(|topic| counts.check(topic, 2).unwrap());
+    let mut resumed = PartitionCounts::of(&counts.headers());
+    let held = |counts: &mut PartitionCounts| topics.iter().take_while(|topic| counts.check(topic, 3).is_err()).count();
+    assert_eq!((held(&mut counts), held(&mut resumed)), (200, 128));
+    assert_eq!(resumed.check("topic-0", 2), Ok(()));
 }

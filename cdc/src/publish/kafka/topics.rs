@@ -1,12 +1,20 @@
 //! Topics the connector needs, made when they are missing: also where the cluster makes none by itself.
 
-use pillion_client::{Admin, ErrorCode, NewTopic};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use pillion_client::{Admin, ConfigResource, ErrorCode, Header, NewTopic};
 
 use super::CREATE_TIMEOUT;
 use super::errors::of_admin;
+use super::partition_counts::PartitionCounts;
+use super::topic_rules::TopicRules;
 use crate::config::ConnectorConfig;
 use crate::progress::SourceName;
 use crate::publish::PublishError;
+use crate::router::OutboxEvent;
 use crate::topic_creation::{TopicCreation, TopicSettings};
 
 /// How the progress topic is kept: compacted to the last record of the slot, in small segments, so that it stays a few
@@ -18,24 +26,51 @@ const PROGRESS_CONFIGS: [(&str, &str); 4] = [
     ("delete.retention.ms", "60000"),
 ];
 
-/// Makes topics.
+/// Topics whose rules are remembered; beyond it they are asked for again.
+const RULES_MAX: usize = 10_000;
+/// A cluster's brokers learn of a new topic a moment after its controller: how often they are asked, and the pause between.
+const LOOKS_MAX: usize = 200;
+const LOOK_PAUSE: Duration = Duration::from_millis(10);
+
+/// Makes topics, and knows what they take.
 pub(super) struct Topics {
     admin: Admin,
     creation: TopicCreation,
+    rules: BTreeMap<Arc<str>, TopicRules>,
+    partition_counts: Option<Arc<Mutex<PartitionCounts>>>,
 }
 
 impl Topics {
-    pub(super) fn new(admin: Admin, config: &ConnectorConfig) -> Topics {
-        Topics { admin, creation: config.topic_creation.clone() }
+    pub(super) fn new(
+        admin: Admin,
+        config: &ConnectorConfig,
+        partition_counts: Option<Arc<Mutex<PartitionCounts>>>,
+    ) -> Topics {
+        Topics { admin, creation: config.topic_creation.clone(), rules: BTreeMap::new(), partition_counts }
     }
 
     /// Makes a topic for records if it is missing.
     ///
     /// # Errors
-    /// [`PublishError`].
+    /// [`PublishError`]; also when its keys must stay and it has another number of partitions than it had.
     pub(super) async fn ensure(&self, topic: &str) -> Result<(), PublishError> {
         let TopicSettings { partitions, replication_factor, configs } = self.creation.of(topic);
-        self.make(NewTopic { partitions, replication_factor, configs, ..NewTopic::new(topic) }).await
+        self.make(NewTopic { partitions, replication_factor, configs, ..NewTopic::new(topic) }).await?;
+        let Some(counts) = &self.partition_counts else { return Ok(()) };
+        let now = self.partitions_of(topic).await?;
+        counts.lock().check(topic, now).map_err(|changed| PublishError::Refused(changed.into()))
+    }
+
+    /// What a progress record is to say of the topics.
+    pub(super) fn progress_headers(&self) -> Vec<Header> {
+        self.partition_counts.as_ref().map(|counts| counts.lock().headers()).unwrap_or_default()
+    }
+
+    /// Goes by what the last progress record says of the topics: another connector may have written it.
+    pub(super) fn resume(&self, progress_headers: &[Header]) {
+        if let Some(counts) = &self.partition_counts {
+            *counts.lock() = PartitionCounts::of(progress_headers);
+        }
     }
 
     /// Makes a topic for progress records if it is missing.
@@ -60,6 +95,40 @@ impl Topics {
     pub(super) async fn other_system(&self, source: &SourceName) -> Result<Option<String>, PublishError> {
         let topics = self.admin.list_topics().await.map_err(of_admin)?;
         Ok(topics.iter().find_map(|topic| source.other_system(&topic.name)).map(str::to_owned))
+    }
+
+    /// Why its topic will refuse this event. Remembered rules only ever let one pass: they may have been eased since.
+    pub(super) async fn refusal(&mut self, event: &OutboxEvent) -> Option<String> {
+        if self.rules.get(&event.topic).is_some_and(|rules| rules.refusal(event).is_none()) {
+            return None;
+        }
+        let described = self.admin.describe_configs(vec![ConfigResource::Topic(event.topic.to_string())]).await;
+        let rules = match described.ok().and_then(|mut described| described.pop()).map(|configs| configs.result) {
+            Some(Ok(configs)) => TopicRules::of(&configs),
+            // Producing may be allowed where describing is not.
+            Some(Err(error)) if error.error_code().is_some_and(|code| !code.is_retriable()) => TopicRules::default(),
+            // The cluster is away, or the topic so new that not every broker knows it.
+            _ => return None,
+        };
+        if self.rules.len() >= RULES_MAX {
+            self.rules.clear();
+        }
+        let refusal = rules.refusal(event);
+        self.rules.insert(Arc::clone(&event.topic), rules);
+        refusal
+    }
+
+    async fn partitions_of(&self, topic: &str) -> Result<usize, PublishError> {
+        let mut looks = 1;
+        loop {
+            match self.admin.describe_topics(&[topic.to_owned()]).await {
+                Ok(described) => return Ok(described.iter().map(|topic| topic.partitions.len()).sum()),
+                Err(error) if looks < LOOKS_MAX && error.error_code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
+                Err(error) => return Err(of_admin(error)),
+            }
+            looks += 1;
+            tokio::time::sleep(LOOK_PAUSE).await;
+        }
     }
 
     async fn make(&self, wanted: NewTopic) -> Result<(), PublishError> {

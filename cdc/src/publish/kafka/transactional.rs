@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use pillion_client::{
-    Client, DeliveryHandle, ProducerConfig, ProducerRecord, Transaction, TransactionOutcome, TransactionalConfig,
-    TransactionalProducer, Watch,
+    Client, DeliveryHandle, Header, ProducerConfig, ProducerRecord, Transaction, TransactionOutcome,
+    TransactionalConfig, TransactionalProducer, Watch,
 };
 
 use super::errors::{of_produce, of_reading, of_transaction};
@@ -61,7 +61,8 @@ impl Transactions {
         let producer = client.transactional_producer(config).await.map_err(of_transaction)?;
         let topic = source.progress_topic();
         topics.ensure_progress(&topic).await?;
-        let progress = progress::read(client, &topic).await.map_err(of_reading)?;
+        let (progress, headers) = progress::read(client, &topic).await.map_err(of_reading)?.unzip();
+        topics.resume(&headers.unwrap_or_default());
         let other_system = if progress.is_none() { topics.other_system(source).await? } else { None };
         let key = Bytes::copy_from_slice(source.slot.as_bytes());
         Ok(Transactions {
@@ -121,12 +122,17 @@ impl Transactions {
         })
     }
 
-    pub(super) async fn commit(&mut self, progress: &Progress) -> Result<TransactionOutcome, PublishError> {
+    pub(super) async fn commit(
+        &mut self,
+        progress: &Progress,
+        headers: Vec<Header>,
+    ) -> Result<TransactionOutcome, PublishError> {
         let record = ProducerRecord {
             topic: self.topic.clone(),
             partition: Some(0),
             key: Some(self.key.clone()),
             value: Some(progress::encode(progress)),
+            headers,
             ..ProducerRecord::default()
         };
         self.gathered.push((record, None));
