@@ -198,7 +198,7 @@ impl BrokerState {
         indexes: Range<i32>,
         config: &TopicConfig,
     ) -> Vec<Arc<Partition>> {
-        let log_config = Arc::new(LogConfig::from(config));
+        let log_config = Arc::new(LogConfig::of(config, self.partitions.durability));
         let internal = crate::catalogue::is_internal(name);
         let open = |index| {
             let directory = self.partition_directory(name, index);

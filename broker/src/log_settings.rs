@@ -1,5 +1,6 @@
 //! From a topic's settings to what its logs act on.
 
+use crate::config::Durability;
 use crate::log::LogConfig;
 use crate::topic_config::TopicConfig;
 
@@ -7,8 +8,9 @@ use crate::topic_config::TopicConfig;
 /// where one that grows it took 183–197 µs.
 const GROW_AHEAD_BYTES: u64 = 16 << 20;
 
-impl From<&TopicConfig> for LogConfig {
-    fn from(topic: &TopicConfig) -> Self {
+impl LogConfig {
+    /// What the logs of a topic act on.
+    pub(crate) fn of(topic: &TopicConfig, durability: Durability) -> Self {
         let cleanup = topic.cleanup_policy();
         // A record must be in a closed segment to be compacted.
         let lag_ms = if cleanup.compact { topic.max_compaction_lag_ms() } else { i64::MAX };
@@ -18,7 +20,9 @@ impl From<&TopicConfig> for LogConfig {
             segment_jitter_ms: topic.segment_jitter_ms(),
             segment_index_bytes: topic.segment_index_bytes(),
             index_interval_bytes: topic.index_interval_bytes(),
-            grow_ahead_bytes: GROW_AHEAD_BYTES,
+            // Where nobody waits for a sync a quicker one is worth nothing, and behind a burst growing a file and cutting
+            // it at its roll each waited half a second for the disk.
+            grow_ahead_bytes: if durability == Durability::Sync { GROW_AHEAD_BYTES } else { 0 },
             flush_messages: topic.flush_messages(),
             flush_ms: topic.flush_ms(),
             retention_ms: topic.retention_ms(),

@@ -30,7 +30,8 @@ pub(crate) fn open_topics(
     shared: &Arc<PartitionShared>,
     threads: usize,
 ) -> Vec<Arc<Topic>> {
-    let configs: Vec<_> = topics.iter().map(|topic| Arc::new(LogConfig::from(&topic.config))).collect();
+    let configs: Vec<_> =
+        topics.iter().map(|topic| Arc::new(LogConfig::of(&topic.config, shared.durability))).collect();
     let mut work: Vec<(&KnownTopic, &Arc<LogConfig>, i32)> = Vec::new();
     for (topic, config) in topics.iter().zip(&configs) {
         work.extend((0..topic.partitions).map(|index| (topic, config, index)));

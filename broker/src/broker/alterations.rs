@@ -113,7 +113,7 @@ impl BrokerState {
         let topics: Vec<_> = topics.into_iter().collect();
         self.topics.add(topics.iter().cloned());
         for topic in &topics {
-            let log_config = Arc::new(LogConfig::from(&topic.config));
+            let log_config = Arc::new(LogConfig::of(&topic.config, self.partitions.durability));
             topic.partitions.iter().for_each(|partition| partition.configure(Arc::clone(&log_config)));
         }
         self.partitions.maintenance.topics_changed();

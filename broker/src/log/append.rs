@@ -53,9 +53,11 @@ impl Log {
         Ok(Appended { base_offset: header.base_offset, next_offset: self.next_offset })
     }
 
-    /// Bytes that can be appended before a file has to be grown, or a full one closed.
+    /// Bytes that can be appended before a file has to be grown ahead, or a full one closed.
     pub(crate) fn room(&self) -> u64 {
-        self.segments.last().map_or(0, |active| active.grown.min(self.config.segment_bytes).saturating_sub(active.size))
+        let Some(active) = self.segments.last() else { return 0 };
+        let grown = if self.config.grow_ahead_bytes > 0 { active.grown } else { u64::MAX };
+        grown.min(self.config.segment_bytes).saturating_sub(active.size)
     }
 
     /// Writes a batch; answers its header as it stands in the log.

@@ -19,6 +19,8 @@ use super::request_memory::{Grant, MemoryShare, SMALL_FRAME_BYTES};
 const LENGTH_BYTES: usize = 4;
 /// Size of the buffer for small frames and the beginnings of large ones.
 const BUFFER_BYTES: usize = 16 * 1024;
+/// Bytes read first behind a large frame: the next is likely to be one too, and what is read of it here is copied.
+const BEGINNING_BYTES: usize = 512;
 /// Bytes reserved at once for a large frame; more follow as it arrives, for its length is only a claim. Most batches
 /// are smaller, and never moved.
 const RESERVED_BYTES_MAX: usize = 256 * 1024;
@@ -80,6 +82,7 @@ pub(crate) enum Next {
 pub(crate) struct FrameReader {
     buffer: BytesMut,
     large: Option<LargeFrame>,
+    follows_large: bool,
 }
 
 /// A large frame that is arriving.
@@ -127,7 +130,8 @@ impl FrameReader {
                 if self.buffer.capacity() - self.buffer.len() < BUFFER_BYTES / 2 {
                     self.buffer.reserve(BUFFER_BYTES);
                 }
-                let room = self.buffer.capacity() - self.buffer.len();
+                let is_beginning = self.follows_large && self.buffer.is_empty();
+                let room = if is_beginning { BEGINNING_BYTES } else { self.buffer.capacity() - self.buffer.len() };
                 (&mut self.buffer, room)
             }
         }
@@ -139,6 +143,7 @@ impl FrameReader {
     /// [`FrameError`] when the length is impossible.
     pub(crate) fn next_frame(&mut self, max: usize) -> Result<Next, FrameError> {
         if let Some(large) = self.large.take_if(|large| large.bytes.len() == large.size) {
+            self.follows_large = large.size > BUFFER_BYTES;
             return Ok(Next::Frame(Frame { bytes: large.bytes.into(), memory: Some(large.memory) }));
         }
         if let Some(large) = &self.large {
@@ -156,6 +161,7 @@ impl FrameReader {
         let Some(bytes) = self.buffer.get(LENGTH_BYTES..LENGTH_BYTES + size) else { return Ok(Next::Part) };
         let bytes = Bytes::copy_from_slice(bytes);
         self.buffer.advance(LENGTH_BYTES + size);
+        self.follows_large = false;
         Ok(Next::Frame(Frame { bytes, memory: None }))
     }
 

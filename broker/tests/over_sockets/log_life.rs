@@ -240,6 +240,19 @@ fn flush_ms_holds_from_when_a_topic_is_made_with_it_or_given_it() {
     }
 }
 
+#[test]
+fn a_file_is_grown_ahead_only_where_answers_wait_for_its_syncs() {
+    for (durability, is_grown) in [("sync", true), ("async", false)] {
+        let directory = tempfile::tempdir().expect("a temporary directory can be made");
+        let broker = TestBroker::start(directory.path(), &[("log.durability", durability)]);
+        let mut client = broker.client();
+        create_topic(&mut client, "t", 1, &[]);
+        fill(&mut client, "t", 0, 1, now_ms());
+        let length = std::fs::metadata(directory.path().join("t-0/00000000000000000000.log")).expect("is there").len();
+        assert_eq!(length > 2_000, is_grown, "{durability}: {length} bytes");
+    }
+}
+
 fn until_all_is_synced(broker: &TestBroker) {
     let nothing = SnapshotLimits { topics: 0, groups: 0, topics_of_group: 0 };
     eventually("a sync", || broker.observer().snapshot(nothing).expect("it runs").unsynced_bytes == 0);
