@@ -120,6 +120,8 @@ impl Suite {
         }
         eprintln!("round {round}: {}, {}", program.name(), phase.name());
         let folder = OwnFolder::data(&self.directory, program.name())?;
+        // A first start syncs a few files, and would wait for what the side before left to the disk.
+        crate::limits::settle(0);
         let mut server = program.start_with(folder.path(), phase.durability(), phase.settings(), |command| command)?;
         if wants_start {
             results.add(round, side, names::START, start::look(&server, scale.idle_seconds)?)?;

@@ -19,6 +19,9 @@ rows, CPU is connector and broker, user and system. Latency counts from the answ
 enum Goal {
     Value(Bound, f64),
     OfWalsender(Bound, f64),
+    OfDebezium(Bound, f64),
+    /// Ours in front of Kafka: at most so many microseconds more than a transaction of Kafka's own.
+    BeyondKafkas(f64),
     Open,
 }
 
@@ -55,6 +58,17 @@ fn line(row: &Row, results: &Results) -> Option<[String; 8]> {
         Goal::OfWalsender(bound, factor) => {
             (format!("{} {}× walsender", bound.sign(), number(factor)), ratio.map(|ratio| bound.holds(ratio, factor)))
         }
+        Goal::OfDebezium(bound, factor) => {
+            let ratio = ours / debezium?;
+            (
+                format!("{} {}× Debezium: {}×", bound.sign(), number(factor), number(ratio)),
+                Some(bound.holds(ratio, factor)),
+            )
+        }
+        Goal::BeyondKafkas(more) => {
+            let limit = results.median(Side::Kafka, &row.load, latency::OWN_TRANSACTION)? + more;
+            (format!("→ Kafka ≤ {} {}", number(limit), row.unit), Some(kafka? <= limit))
+        }
         Goal::Open => ("–".to_owned(), None),
     };
     let text =
@@ -80,6 +94,7 @@ fn rows() -> Vec<Row> {
         let name = shape.name();
         let factor = if shape == Shape::Single { 0.9 } else { 0.8 };
         add(name, name, "rows_per_s", "rows/s", Goal::OfWalsender(AtLeast, factor));
+        add("…", name, "rows_per_s", "rows/s", Goal::OfDebezium(AtLeast, 4.0));
         add("… then until the slot is confirmed", name, "confirmed_after_s", "s", Goal::Open);
         let cpu = if shape == Shape::Single { Goal::Value(AtMost, 8.0) } else { Goal::Open };
         add("… connector and broker", name, "cpu_us_each", "CPU µs a row", cpu);
@@ -90,6 +105,8 @@ fn rows() -> Vec<Row> {
     for rate in latency::RATES {
         let name = latency::name(rate);
         add(&name, &name, "commit_to_consumer_p50_us", "µs p50", Goal::Value(AtMost, 3_000.0));
+        add("…", &name, "commit_to_consumer_p50_us", "µs p50", Goal::BeyondKafkas(3_000.0));
+        add("… a lone transaction of that broker", &name, latency::OWN_TRANSACTION, "µs p50", Goal::Open);
         add("…", &name, "commit_to_consumer_p99_us", "µs p99", Goal::Value(AtMost, 10_000.0));
         add("… connector and broker", &name, "cpu_us_each", "CPU µs a row", Goal::Open);
     }

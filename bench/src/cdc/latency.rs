@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 
 use super::consumer::{Consumer, events};
 use super::database::Database;
@@ -15,6 +15,8 @@ use super::scale::Scale;
 use super::writers::Writers;
 use crate::figures::Figures;
 use crate::latency::Latencies;
+use crate::load::Target;
+use crate::load::transactions::TransactionsLoad;
 use crate::suite::results::Side;
 
 /// Under which all rates are found.
@@ -22,9 +24,13 @@ pub(super) const NAME: &str = "commit to consumer";
 /// Rows a second.
 pub(super) const RATES: [u64; 2] = [100, 1_000];
 
+/// The figure of [`own_transaction`].
+pub(super) const OWN_TRANSACTION: &str = "own_transaction_p50_us";
+
 const SLOT: &str = "latency";
 /// Rows that warm everything up.
 const WARM_ROWS: u64 = 500;
+const WARM_RATE: u64 = 1_000;
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// The name of one rate's load.
@@ -43,12 +49,13 @@ pub(super) fn measure(database: &Database, ways: &Ways, side: Side, rate: u64, s
     relay.start_connector()?;
     database.wait_streaming(SLOT, || relay.check_running())?;
     let rows = rate * scale.paced_seconds;
-    let warm = Writers::start(database, 0..WARM_ROWS, 500)?;
-    receive(&mut relay, &mut consumer, WARM_ROWS)?;
+    let warm_rows = if side == Side::Kafka { WARM_RATE * scale.warm_seconds } else { WARM_ROWS };
+    let warm = Writers::start(database, 0..warm_rows, WARM_RATE)?;
+    receive(&mut relay, &mut consumer, warm_rows)?;
     warm.end(database)?;
 
     let cpu = relay.cpu_time()?;
-    let writers = Writers::start(database, WARM_ROWS..WARM_ROWS + rows, rate)?;
+    let writers = Writers::start(database, warm_rows..warm_rows + rows, rate)?;
     let received = receive(&mut relay, &mut consumer, rows)?;
     let cpu = relay.cpu_time()?.saturating_sub(cpu);
     let mut latencies = Latencies::default();
@@ -61,8 +68,31 @@ pub(super) fn measure(database: &Database, ways: &Ways, side: Side, rate: u64, s
     figures.add("rows", rows as f64);
     figures.add_latencies("commit_to_consumer", latencies);
     figures.add("cpu_us_each", cpu.as_secs_f64() * 1e6 / rows as f64);
+    if side != Side::Debezium {
+        figures.add(OWN_TRANSACTION, own_transaction(relay.address())?);
+    }
     relay.stop(database)?;
     Ok(figures)
+}
+
+/// Microseconds that the broker takes for a transaction of one record when the one before is long complete, until
+/// EndTxn is answered; Kafka's readers wait for its markers beyond that.
+fn own_transaction(address: &str) -> Result<f64> {
+    let load = TransactionsLoad {
+        target: Target { bootstrap: address.to_owned(), server_pid: None },
+        topic: "own-transactions".to_owned(),
+        create: true,
+        partitions: 1,
+        producers: 1,
+        records: 1,
+        record_size: 500,
+        older_protocol: false,
+        pause_ms: 10,
+        count: 200,
+        seconds: 10.0,
+        warmup: 20,
+    };
+    load.run()?.get("transaction_p50_us").context("no transaction was timed")
 }
 
 /// When each row came first, once so many have come.

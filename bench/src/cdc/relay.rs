@@ -95,6 +95,11 @@ impl<'a> Relay<'a> {
         })
     }
 
+    /// The broker's address.
+    pub(super) fn address(&self) -> &str {
+        self.broker.address()
+    }
+
     /// A consumer of the new topic.
     pub(super) fn consumer(&self) -> Result<Consumer> {
         Consumer::of_new_topic(self.broker.address())

@@ -7,6 +7,8 @@ pub(super) struct Scale {
     pub(super) backlog_rows: u64,
     /// Seconds of a steady load.
     pub(super) paced_seconds: u64,
+    /// Seconds of 1,000 rows a second before it, where our connector is in front of Kafka: its compiler takes a core that long.
+    pub(super) warm_seconds: u64,
     /// How often a connector is killed under load.
     pub(super) kills: u32,
 }
@@ -14,11 +16,11 @@ pub(super) struct Scale {
 impl Scale {
     /// What figures are taken from.
     pub(super) fn full() -> Self {
-        Self { backlog_rows: 1_000_000, paced_seconds: 15, kills: 4 }
+        Self { backlog_rows: 1_000_000, paced_seconds: 15, warm_seconds: 60, kills: 4 }
     }
 
     /// A quick look.
     pub(super) fn quick() -> Self {
-        Self { backlog_rows: 200_000, paced_seconds: 4, kills: 2 }
+        Self { backlog_rows: 200_000, paced_seconds: 4, warm_seconds: 5, kills: 2 }
     }
 }

@@ -47,6 +47,9 @@ pub(crate) struct TransactionsLoad {
     /// Add partitions before producing, as clients did before KIP-890
     #[arg(long)]
     pub(crate) older_protocol: bool,
+    /// Milliseconds between two transactions of a producer, which do not count as theirs
+    #[arg(long, default_value_t = 0)]
+    pub(crate) pause_ms: u64,
     /// Stop after so many transactions
     #[arg(long, default_value_t = 5_000)]
     pub(crate) count: u64,
@@ -115,6 +118,7 @@ impl TransactionsLoad {
     fn measure(&self, producers: Vec<Producer>) -> Result<(Vec<Done>, Meter)> {
         let share = |transactions: u64| transactions.div_ceil(producers.len() as u64);
         let (warmup, count, seconds) = (share(self.warmup), share(self.count), self.seconds);
+        let pause = Duration::from_millis(self.pause_ms);
         // Twice: all are warm; the meter runs.
         let gate = Arc::new(Barrier::new(producers.len() + 1));
         let threads: Vec<_> = producers
@@ -123,12 +127,12 @@ impl TransactionsLoad {
                 let gate = Arc::clone(&gate);
                 thread::spawn(move || {
                     socket::sharpen_timers();
-                    let warm = run(&mut producer, warmup, Duration::MAX);
+                    let warm = run(&mut producer, warmup, Duration::MAX, pause);
                     gate.wait();
                     gate.wait();
                     let warmup = warm?.count() as u64;
                     let asked_again = producer.asked_again();
-                    let latencies = run(&mut producer, count, Duration::from_secs_f64(seconds))?;
+                    let latencies = run(&mut producer, count, Duration::from_secs_f64(seconds), pause)?;
                     let asked_again = producer.asked_again() - asked_again;
                     Ok(Done { latencies, warmup, asked_again, _producer: producer })
                 })
@@ -162,7 +166,7 @@ impl TransactionsLoad {
 }
 
 /// So many transactions, or for so long.
-fn run(producer: &mut Producer, count: u64, time: Duration) -> Result<Latencies> {
+fn run(producer: &mut Producer, count: u64, time: Duration, pause: Duration) -> Result<Latencies> {
     let begun = Instant::now();
     let mut latencies = Latencies::default();
     for _ in 0..count {
@@ -172,6 +176,7 @@ fn run(producer: &mut Producer, count: u64, time: Duration) -> Result<Latencies>
         }
         producer.transaction()?;
         latencies.record(since.elapsed());
+        thread::sleep(pause);
     }
     Ok(latencies)
 }

@@ -75,6 +75,7 @@ fn transactions_load(scale: &Scale, topic: &str, producers: usize) -> Transactio
         records: 1,
         record_size: KIB,
         older_protocol: false,
+        pause_ms: 0,
         count: u64::from(u32::MAX),
         seconds: scale.single_seconds,
         warmup: scale.warmup / 100,
