@@ -124,7 +124,7 @@ async fn without_bytes_there_is_no_buffer() {
 #[test]
 fn an_impossible_length_is_an_error() {
     for (prefix, max) in [(-1_i32, MAX), (101, 100), (i32::MAX, MAX)] {
-        let mut reader = FrameReader { buffer: prefix.to_be_bytes()[..].into(), large: None };
+        let mut reader = FrameReader { buffer: prefix.to_be_bytes()[..].into(), ..FrameReader::default() };
         let expected = FrameError::Length { length: prefix, max, prefix: prefix.to_be_bytes() };
         assert_eq!(reader.next_frame(max).expect_err("it cannot be"), expected);
     }
@@ -133,7 +133,7 @@ fn an_impossible_length_is_an_error() {
 #[test]
 fn what_another_protocol_begins_with_is_named_in_one_line() {
     let told = |bytes: &[u8]| {
-        let mut reader = FrameReader { buffer: bytes.into(), large: None };
+        let mut reader = FrameReader { buffer: bytes.into(), ..FrameReader::default() };
         reader.next_frame(MAX).expect_err("it is no length").to_string()
     };
     // A hello's record, from TLS 1.0 to 1.3 and of SSL 3.
