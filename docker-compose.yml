@@ -186,6 +186,7 @@ services:
   orders:
     image: pillion-saga
     profiles: [tools]
+    mem_limit: 64m
     command: [place-orders]
     environment: { SHOP_URL: "http://storefront:8080" }
     depends_on:
@@ -201,6 +202,7 @@ services:
   kafka:
     image: apache/kafka:4.4.0
     profiles: [kafka]
+    mem_limit: 2g
     environment:
       KAFKA_NODE_ID: 1
       KAFKA_PROCESS_ROLES: broker,controller
@@ -227,6 +229,7 @@ services:
   prometheus:
     image: prom/prometheus:v3.5.0
     profiles: [metrics]
+    mem_limit: 512m
     volumes:
       - ./deploy/compose/prometheus.yml:/etc/prometheus/prometheus.yml:ro
     ports:
@@ -251,7 +254,8 @@ services:
 
   # The collector's image holds no program that could ask whether it is well: this one asks from within its network.
   otel-collector-ready:
-    image: busybox:1.37
+    image: busybox:1.37.0
+    mem_limit: 32m
     network_mode: service:otel-collector
     command: [sleep, infinity]
     init: true

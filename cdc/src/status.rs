@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -61,6 +62,8 @@ pub struct Snapshot {
     pub sessions: u64,
     /// Why it last had to wait or stop; cleared when it streams again.
     pub last_error: Option<String>,
+    /// When that was, in milliseconds since the Unix epoch; 0 before the first time, and never cleared.
+    pub last_error_time_ms: i64,
 }
 
 impl Snapshot {
@@ -91,6 +94,7 @@ struct Shared {
     rows_skipped: AtomicU64,
     dead_letters: AtomicU64,
     sessions: AtomicU64,
+    last_error_time_ms: AtomicI64,
     condition: Mutex<(State, Option<String>)>,
 }
 
@@ -118,6 +122,7 @@ impl Status {
             dead_letters: shared.dead_letters.load(Ordering::Relaxed),
             sessions: shared.sessions.load(Ordering::Relaxed),
             last_error,
+            last_error_time_ms: shared.last_error_time_ms.load(Ordering::Relaxed),
         }
     }
 
@@ -130,6 +135,8 @@ impl Status {
     }
 
     pub(crate) fn set_error(&self, reason: &str) {
+        let now_ms = UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis() as i64);
+        self.shared.last_error_time_ms.store(now_ms, Ordering::Relaxed);
         self.shared.condition.lock().1 = Some(reason.to_owned());
     }
 

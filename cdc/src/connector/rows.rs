@@ -295,7 +295,9 @@ impl<S: ReplicationSession, P: Publisher> Stream<'_, S, P> {
                 self.left_out(&position, &*reason);
                 self.unit.count_skipped();
                 self.unit.add_row((position.commit_lsn, position.ordinal), position.id.clone(), 0);
-                Ok(())
+                // Rows that are left out take time too, and the cluster's transaction may be open all the while.
+                let is_due = self.transaction.is_some() && self.unit.is_due(Instant::now(), self.in_flight.commits());
+                if is_due { self.commit().await } else { Ok(()) }
             }
             OnError::DeadLetter if !is_final => self.dead_letter(position, &*reason, content).await,
             OnError::Stop | OnError::DeadLetter => Err(Ended::Fatal(ConnectorError::Row { position, reason })),

@@ -116,6 +116,7 @@ async fn a_second_connector_waits_for_the_slot_and_takes_over() -> Result<()> {
     insert(&client, "outbox", 2).await?;
     recorder.until_id(&id(2)).await;
     assert_eq!(standby.status.snapshot().last_error, None);
+    assert_ne!(standby.status.snapshot().last_error_time_ms, 0);
     standby.stop().await?;
     Ok(())
 }

@@ -102,4 +102,10 @@ fn gauges(each: &mut Each<'_>) {
         "When the last published transaction was committed in Postgres; 0 before the first.",
         |seen| seen.last_commit_time_ms as f64 / 1000.0,
     );
+    each(
+        Kind::Gauge,
+        "pillion_connector_last_error_timestamp_seconds",
+        "When it last had to wait or stop; 0 if never. The page and pillion status say why while it lasts.",
+        |seen| seen.last_error_time_ms as f64 / 1000.0,
+    );
 }

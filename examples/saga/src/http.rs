@@ -83,7 +83,10 @@ async fn traced_request(route: Option<MatchedPath>, request: Request, next: Next
     let answer = async {
         match tokio::time::timeout(REQUEST_LIMIT, next.run(request)).await {
             Ok(response) => response,
-            Err(_) => Failure(anyhow!("timeout: the request took longer than {REQUEST_LIMIT:?}")).into_response(),
+            Err(elapsed) => {
+                Failure(anyhow!(elapsed).context(format!("timeout: the request took longer than {REQUEST_LIMIT:?}")))
+                    .into_response()
+            }
         }
     };
     let response = answer.instrument(span.clone()).await;

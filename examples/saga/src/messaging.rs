@@ -99,7 +99,7 @@ pub async fn consume(
         .collect();
     let outcome = tokio::select! {
         () = stop.cancelled() => Ok(()),
-        () = dispatch(subscription, &finished, &queues) => Ok(()),
+        () = dispatch(subscription, settings, &finished, &queues) => Ok(()),
         ended = workers.join_next() => match ended {
             Some(Err(panic)) => Err(panic).context("a worker broke off"),
             _ => Ok(()),
@@ -111,7 +111,7 @@ pub async fn consume(
 }
 
 /// Gives every record to the worker of its key; never ends.
-async fn dispatch(subscription: Subscription, finished: &Finished, queues: &[mpsc::Sender<Task>]) {
+async fn dispatch(subscription: Subscription, settings: &Settings, finished: &Finished, queues: &[mpsc::Sender<Task>]) {
     let mut complaints: Vec<Option<RDKafkaErrorCode>> = Vec::new();
     loop {
         let record = match finished.consumer.recv().await {
@@ -128,7 +128,7 @@ async fn dispatch(subscription: Subscription, finished: &Finished, queues: &[mps
         };
         complaints.clear();
         let place = finished.begin(&record);
-        let work = match event::read(&record, subscription.events) {
+        let work = match event::read(&record, subscription.events, &settings.bootstrap_servers) {
             Ok(Some(event)) => Ok(event),
             Ok(None) => {
                 finished.finish(place);

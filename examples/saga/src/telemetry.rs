@@ -7,6 +7,7 @@
 
 mod collector;
 mod drops;
+mod limits;
 mod logs;
 mod measures;
 
@@ -89,7 +90,7 @@ fn start(name: &'static str) -> Result<Providers> {
     let variable = |name: &str| std::env::var(name).unwrap_or_default();
     let metrics = measures::start(resource.clone(), variable)?;
     let records = logs::start(resource.clone(), variable)?;
-    let mut provider = SdkTracerProvider::builder().with_resource(resource);
+    let mut provider = SdkTracerProvider::builder().with_resource(resource).with_span_limits(limits::counts(variable));
     if endpoint(variable).is_some() {
         let collector = Collector::of("TRACES", variable)?;
         let exporter = match is_http("TRACES", variable) {
@@ -98,6 +99,7 @@ fn start(name: &'static str) -> Result<Providers> {
         };
         let exporter = exporter.context("spans cannot be exported: check the OTEL_EXPORTER_OTLP_* variables")?;
         let queue_max = variable("OTEL_BSP_MAX_QUEUE_SIZE").parse().unwrap_or(QUEUE_DEFAULT);
+        let exporter = limits::Shortening::new(exporter, variable);
         provider = provider.with_span_processor(drops::counted(exporter, queue_max));
     }
     let provider = provider.build();

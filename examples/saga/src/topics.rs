@@ -55,3 +55,9 @@ pub async fn create(bootstrap_servers: &str, topics: &[String]) -> Result<()> {
         tokio::time::sleep(RETRY_PAUSE).await;
     }
 }
+
+/// Host and port of the first of the bootstrap servers, for spans.
+pub fn first_server(bootstrap_servers: &str) -> (&str, Option<i64>) {
+    let server = bootstrap_servers.split(',').next().unwrap_or_default();
+    server.rsplit_once(':').map_or((server, None), |(host, port)| (host, port.parse().ok()))
+}

@@ -1,7 +1,8 @@
 //! Carrying a trace across HTTP and Kafka headers, as W3C Trace Context and Baggage; callers that still send Zipkin's B3
 //! headers are understood, too. `OTEL_PROPAGATORS` chooses otherwise.
 //!
-//! Invariant: what arrives malformed starts a new trace instead of joining a wrong one.
+//! Invariants: what arrives malformed starts a new trace instead of joining a wrong one. What leaves is printable ASCII,
+//! whatever came: a NUL would be refused by the database, with everything in its transaction.
 
 mod b3;
 mod formats;
@@ -78,6 +79,9 @@ fn extract<'a>(formats: &Formats, headers: impl IntoIterator<Item = (&'a str, &'
             None => carrier.remove("traceparent"),
         };
     }
+    if let Some(baggage) = carrier.get_mut("baggage") {
+        *baggage = with_properties_escaped(baggage);
+    }
     let context = PROPAGATOR.extract_with_context(&Context::new(), &carrier);
     let span = context.span().span_context().clone();
     let flags = carrier.get("traceparent").and_then(|value| u8::from_str_radix(value.get(FLAGS)?, 16).ok());
@@ -92,7 +96,18 @@ fn fields(formats: &Formats, context: &Context) -> Vec<(&'static str, String)> {
     let Some(traceparent) = carrier.get_mut("traceparent") else { return Vec::new() };
     traceparent.replace_range(FLAGS, &format!("{:02x}", context.span().span_context().trace_flags()));
     let mut value = |name| carrier.remove(name).or_else(|| b3::header(name, context.span().span_context()));
-    formats.written.iter().filter_map(|name| Some((*name, value(*name).filter(|value| !value.is_empty())?))).collect()
+    let is_fit = |value: &String| !value.is_empty() && value.bytes().all(|byte| matches!(byte, b' '..=b'~'));
+    formats.written.iter().filter_map(|name| Some((*name, value(*name).filter(is_fit)?))).collect()
+}
+
+/// The SDK decodes the properties of a baggage's members and writes them as they are then: escaped once more they pass
+/// unchanged.
+fn with_properties_escaped(baggage: &str) -> String {
+    let escaped = |member: &str| match member.split_once(';') {
+        Some((pair, properties)) => format!("{pair};{}", properties.replace('%', "%25")),
+        None => member.to_owned(),
+    };
+    baggage.split(',').map(escaped).collect::<Vec<_>>().join(",")
 }
 
 /// The shape the specification asks for, which the SDK's parser is lax about: `00-<32 hex>-<16 hex>-<2 hex>`, lower

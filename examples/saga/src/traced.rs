@@ -2,6 +2,7 @@
 
 use opentelemetry::KeyValue;
 use opentelemetry::trace::Status;
+use tokio::time::error::Elapsed;
 use tracing::{Instrument as _, Span};
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
@@ -36,7 +37,8 @@ where
 pub fn record_exception(span: &Span, error: &anyhow::Error) {
     let message = format!("{error:#}");
     span.add_event("exception", vec![KeyValue::new("exception.message", message.clone())]);
-    let kind = if error.chain().any(|cause| cause.is::<NoAnswer>()) { "timeout" } else { "_OTHER" };
+    let kind =
+        if error.chain().any(|cause| cause.is::<NoAnswer>() || cause.is::<Elapsed>()) { "timeout" } else { "_OTHER" };
     // Spans that become metrics have a field for it, which every layer sees.
     if span.has_field("error.type") {
         span.record("error.type", kind);

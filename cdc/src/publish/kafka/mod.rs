@@ -33,8 +33,8 @@ mod tests;
 /// The cluster a configuration names.
 pub(crate) struct KafkaCluster {
     config: ConnectorConfig,
-    /// Of all its publishers; `None` where keys may move.
-    partition_counts: Option<Arc<Mutex<PartitionCounts>>>,
+    /// Of all its publishers.
+    partition_counts: Arc<Mutex<PartitionCounts>>,
 }
 
 /// A client with its producer.
@@ -62,8 +62,7 @@ pub(crate) enum KafkaOutcome {
 
 impl KafkaCluster {
     pub(crate) fn new(config: &ConnectorConfig) -> KafkaCluster {
-        let partition_counts = (config.on_partitions_changed == OnPartitionsChanged::Stop).then(Arc::default);
-        KafkaCluster { config: config.clone(), partition_counts }
+        KafkaCluster { config: config.clone(), partition_counts: Arc::default() }
     }
 
     /// How to reach the cluster.
@@ -79,7 +78,8 @@ impl KafkaCluster {
     /// Memory for what is in flight, or for one row that is larger than all of that.
     fn producer_config(&self) -> ProducerConfig {
         let buffer_memory = self.config.bytes_in_flight_max.max(self.config.row_bytes_max + ROW_OVERHEAD);
-        ProducerConfig { buffer_memory, keeps_partitions: self.partition_counts.is_some(), ..ProducerConfig::default() }
+        let keeps_partitions = self.config.on_partitions_changed == OnPartitionsChanged::Stop;
+        ProducerConfig { buffer_memory, keeps_partitions, ..ProducerConfig::default() }
     }
 }
 
@@ -88,7 +88,7 @@ impl Cluster for KafkaCluster {
 
     async fn connect(&self, source: &SourceName) -> Result<KafkaPublisher, PublishError> {
         let client = Client::connect(self.client_config()).await.map_err(of_client)?;
-        let topics = Topics::new(client.admin(), &self.config, self.partition_counts.clone());
+        let topics = Topics::new(client.admin(), &self.config, Arc::clone(&self.partition_counts));
         // A producer of its own each time: what an earlier one had queued must not come after what is sent again.
         let producer = match self.config.delivery {
             Delivery::AtLeastOnce => KafkaProducer::Idempotent(client.producer(self.producer_config())),
@@ -134,6 +134,9 @@ impl Publisher for KafkaPublisher {
     }
 
     async fn send(&mut self, event: OutboxEvent, asked: Asked) -> Result<Option<KafkaAcknowledgement>, PublishError> {
+        if event.key.is_some() && event.partition.is_none() && !self.topics.is_counted(&event.topic) {
+            Box::pin(self.topics.count_partitions(&event.topic)).await?;
+        }
         let record = record(event);
         let handle = match &mut self.producer {
             KafkaProducer::Idempotent(producer) => Some(producer.send(record).await.map_err(of_produce)?),

@@ -1,4 +1,4 @@
-//! How many partitions each topic had when the connector first published to it (`on.partitions.changed=stop`). Pure.
+//! How many partitions each topic had when the connector placed keys in it (`on.partitions.changed`). Pure.
 //!
 //! The counts outlast a producer, and as headers of the progress record the process: a supervisor that starts a stopped
 //! connector again must not move keys by that.
@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 use pillion_client::Header;
 use thiserror::Error;
 
+use crate::config::OnPartitionsChanged;
+
 const HEADER_PREFIX: &str = "partitions:";
 /// Topics that are remembered.
 const TOPICS_MAX: usize = 10_000;
@@ -22,7 +24,7 @@ const HEADERS_MAX: usize = 128;
 #[derive(Debug, PartialEq, Eq, Error)]
 #[error(
     "topic {topic} has {now} partitions and had {before}: keys would go to other partitions; let its readers finish what \
-     is there, then run with on.partitions.changed=allow until a row has been published"
+     is there, then run with on.partitions.changed=allow until a row has been published to it"
 )]
 pub(super) struct PartitionsChanged {
     pub(super) topic: String,
@@ -49,14 +51,22 @@ impl PartitionCounts {
         counts
     }
 
-    /// Holds what a topic has `now` against what it had, or remembers it.
-    pub(super) fn check(&mut self, topic: &str, now: usize) -> Result<(), PartitionsChanged> {
+    /// Remembers what a topic has `now`, unless it had another number and that is to stop the connector.
+    pub(super) fn check(
+        &mut self,
+        topic: &str,
+        now: usize,
+        on_change: OnPartitionsChanged,
+    ) -> Result<(), PartitionsChanged> {
         match self.by_topic.get(topic) {
-            Some(&before) if before != now => return Err(PartitionsChanged { topic: topic.to_owned(), before, now }),
-            Some(_) => {}
-            None => self.remember(topic, now),
+            Some(&before) if before != now && on_change == OnPartitionsChanged::Stop => {
+                Err(PartitionsChanged { topic: topic.to_owned(), before, now })
+            }
+            _ => {
+                self.remember(topic, now);
+                Ok(())
+            }
         }
-        Ok(())
     }
 
     /// For the next progress record.
@@ -65,11 +75,12 @@ impl PartitionCounts {
     }
 
     fn remember(&mut self, topic: &str, count: usize) {
-        if self.by_topic.len() < TOPICS_MAX {
+        if self.by_topic.len() < TOPICS_MAX || self.by_topic.contains_key(topic) {
             self.by_topic.insert(topic.to_owned(), count);
         }
+        let key = format!("{HEADER_PREFIX}{topic}").into();
+        self.headers.retain(|header| header.key != key);
         if self.headers.len() < HEADERS_MAX {
-            let key = format!("{HEADER_PREFIX}{topic}").into();
             self.headers.push(Header { key, value: Some(count.to_string().into()) });
         }
     }

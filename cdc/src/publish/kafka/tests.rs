@@ -4,6 +4,7 @@ use pillion_client::{AbortCause, ErrorCode, ProduceError};
 
 use super::of_produce;
 use super::partition_counts::PartitionCounts;
+use crate::config::OnPartitionsChanged::{Allow, Stop};
 use crate::publish::PublishError;
 
 fn refused(code: ErrorCode) -> PublishError {
@@ -45,9 +46,21 @@ fn a_transaction_that_was_aborted_for_a_refusal_of_the_connector_is_not_tried_ag
 fn numbers_of_partitions_are_held_for_many_topics_and_handed_on_for_the_first() {
     let mut counts = PartitionCounts::default();
     let topics: Vec<String> = (0..200).map(|number| format!("topic-{number}")).collect();
-    topics.iter().for_each(|topic| counts.check(topic, 2).unwrap());
+    topics.iter().for_each(|topic| counts.check(topic, 2, Stop).unwrap());
     let mut resumed = PartitionCounts::of(&counts.headers());
-    let held = |counts: &mut PartitionCounts| topics.iter().take_while(|topic| counts.check(topic, 3).is_err()).count();
+    let held =
+        |counts: &mut PartitionCounts| topics.iter().take_while(|topic| counts.check(topic, 3, Stop).is_err()).count();
     assert_eq!((held(&mut counts), held(&mut resumed)), (200, 128));
-    assert_eq!(resumed.check("topic-0", 2), Ok(()));
+    assert_eq!(resumed.check("topic-0", 2, Stop), Ok(()));
+}
+
+#[test]
+fn a_change_that_was_allowed_is_what_counts_from_then_on_and_other_topics_stay_held() {
+    let mut counts = PartitionCounts::default();
+    for (topic, now, on_change) in [("grown", 2, Stop), ("quiet", 2, Stop), ("grown", 3, Allow)] {
+        counts.check(topic, now, on_change).unwrap();
+    }
+    let mut resumed = PartitionCounts::of(&counts.headers());
+    assert_eq!(resumed.check("grown", 4, Stop).unwrap_err().before, 3);
+    assert_eq!(resumed.check("quiet", 4, Stop).unwrap_err().before, 2);
 }

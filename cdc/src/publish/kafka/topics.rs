@@ -1,6 +1,6 @@
 //! Topics the connector needs, made when they are missing: also where the cluster makes none by itself.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::CREATE_TIMEOUT;
 use super::errors::of_admin;
 use super::partition_counts::PartitionCounts;
 use super::topic_rules::TopicRules;
-use crate::config::ConnectorConfig;
+use crate::config::{ConnectorConfig, OnPartitionsChanged};
 use crate::progress::SourceName;
 use crate::publish::PublishError;
 use crate::router::OutboxEvent;
@@ -26,8 +26,8 @@ const PROGRESS_CONFIGS: [(&str, &str); 4] = [
     ("delete.retention.ms", "60000"),
 ];
 
-/// Topics whose rules are remembered; beyond it they are asked for again.
-const RULES_MAX: usize = 10_000;
+/// Topics of which it is remembered what was asked; beyond it they are asked again.
+const ASKED_MAX: usize = 10_000;
 /// A cluster's brokers learn of a new topic a moment after its controller: how often they are asked, and the pause between.
 const LOOKS_MAX: usize = 200;
 const LOOK_PAUSE: Duration = Duration::from_millis(10);
@@ -37,40 +37,60 @@ pub(super) struct Topics {
     admin: Admin,
     creation: TopicCreation,
     rules: BTreeMap<Arc<str>, TopicRules>,
-    partition_counts: Option<Arc<Mutex<PartitionCounts>>>,
+    partition_counts: Arc<Mutex<PartitionCounts>>,
+    on_partitions_changed: OnPartitionsChanged,
+    /// Those whose partitions this publisher has counted; from then on its producer minds them.
+    counted: BTreeSet<Arc<str>>,
 }
 
 impl Topics {
-    pub(super) fn new(
-        admin: Admin,
-        config: &ConnectorConfig,
-        partition_counts: Option<Arc<Mutex<PartitionCounts>>>,
-    ) -> Topics {
-        Topics { admin, creation: config.topic_creation.clone(), rules: BTreeMap::new(), partition_counts }
+    pub(super) fn new(admin: Admin, config: &ConnectorConfig, partition_counts: Arc<Mutex<PartitionCounts>>) -> Topics {
+        Topics {
+            admin,
+            creation: config.topic_creation.clone(),
+            rules: BTreeMap::new(),
+            partition_counts,
+            on_partitions_changed: config.on_partitions_changed,
+            counted: BTreeSet::new(),
+        }
     }
 
     /// Makes a topic for records if it is missing.
     ///
     /// # Errors
-    /// [`PublishError`]; also when its keys must stay and it has another number of partitions than it had.
+    /// [`PublishError`].
     pub(super) async fn ensure(&self, topic: &str) -> Result<(), PublishError> {
         let TopicSettings { partitions, replication_factor, configs } = self.creation.of(topic);
-        self.make(NewTopic { partitions, replication_factor, configs, ..NewTopic::new(topic) }).await?;
-        let Some(counts) = &self.partition_counts else { return Ok(()) };
+        self.make(NewTopic { partitions, replication_factor, configs, ..NewTopic::new(topic) }).await
+    }
+
+    pub(super) fn is_counted(&self, topic: &str) -> bool {
+        self.counted.contains(topic)
+    }
+
+    /// To be called before the first record that goes where its key says.
+    ///
+    /// # Errors
+    /// [`PublishError`]; also when keys must stay and the topic has another number of partitions than it had.
+    pub(super) async fn count_partitions(&mut self, topic: &Arc<str>) -> Result<(), PublishError> {
         let now = self.partitions_of(topic).await?;
-        counts.lock().check(topic, now).map_err(|changed| PublishError::Refused(changed.into()))
+        let checked = self.partition_counts.lock().check(topic, now, self.on_partitions_changed);
+        checked.map_err(|changed| PublishError::Refused(changed.into()))?;
+        if self.counted.len() >= ASKED_MAX {
+            self.counted.clear();
+        }
+        self.counted.insert(Arc::clone(topic));
+        Ok(())
     }
 
     /// What a progress record is to say of the topics.
     pub(super) fn progress_headers(&self) -> Vec<Header> {
-        self.partition_counts.as_ref().map(|counts| counts.lock().headers()).unwrap_or_default()
+        self.partition_counts.lock().headers()
     }
 
     /// Goes by what the last progress record says of the topics: another connector may have written it.
     pub(super) fn resume(&self, progress_headers: &[Header]) {
-        if let Some(counts) = &self.partition_counts {
-            *counts.lock() = PartitionCounts::of(progress_headers);
-        }
+        *self.partition_counts.lock() = PartitionCounts::of(progress_headers);
     }
 
     /// Makes a topic for progress records if it is missing.
@@ -110,7 +130,7 @@ impl Topics {
             // The cluster is away, or the topic so new that not every broker knows it.
             _ => return None,
         };
-        if self.rules.len() >= RULES_MAX {
+        if self.rules.len() >= ASKED_MAX {
             self.rules.clear();
         }
         let refusal = rules.refusal(event);

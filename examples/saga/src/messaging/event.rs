@@ -40,6 +40,8 @@ pub struct Event {
     /// The aggregate's id: events of one key come in order.
     pub key: String,
     /// Where it was read.
+    pub bootstrap_servers: String,
+    /// Where it was read.
     pub partition: i32,
     /// Where it was read.
     pub offset: i64,
@@ -99,7 +101,7 @@ impl Parked {
 }
 
 /// The event in a record; `None` for one this service does not react to.
-pub(super) fn read(record: &impl Message, wanted: &[EventKind]) -> Result<Option<Event>> {
+pub(super) fn read(record: &impl Message, wanted: &[EventKind], bootstrap_servers: &str) -> Result<Option<Event>> {
     let name = header(record, "type").context("it has no header `type`: let the connector place the column there")?;
     let is_wanted = |kind: &&EventKind| {
         kind.name == name && record.topic().strip_prefix("outbox.event.") == Some(kind.aggregate_type)
@@ -113,6 +115,7 @@ pub(super) fn read(record: &impl Message, wanted: &[EventKind]) -> Result<Option
         id,
         kind,
         key: key(record),
+        bootstrap_servers: bootstrap_servers.to_owned(),
         partition: record.partition(),
         offset: record.offset(),
         committed_ms: record.timestamp().to_millis().unwrap_or_default(),

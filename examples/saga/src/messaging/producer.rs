@@ -24,8 +24,7 @@ const QUEUE_LIMIT: Duration = Duration::from_secs(5);
 pub struct Producer {
     client: FutureProducer,
     client_id: Arc<str>,
-    /// The first of the bootstrap servers, `host:port`.
-    server: Arc<str>,
+    bootstrap_servers: Arc<str>,
 }
 
 impl Producer {
@@ -44,8 +43,7 @@ impl Producer {
             // The default waits 5 ms for more.
             .set("linger.ms", "0")
             .create()?;
-        let server = bootstrap_servers.split(',').next().unwrap_or_default().into();
-        Ok(Producer { client, client_id: client_id.into(), server })
+        Ok(Producer { client, client_id: client_id.into(), bootstrap_servers: bootstrap_servers.into() })
     }
 
     /// Publishes one event and waits until the broker has it durably. Its header `traceparent` is that of the span
@@ -74,7 +72,7 @@ impl Producer {
     }
 
     async fn send(&self, topic: &str, key: &str, payload: &[u8], headers: &[(&str, String)]) -> Result<(i32, i64)> {
-        let (host, port) = self.server.rsplit_once(':').unwrap_or((&self.server, ""));
+        let (host, port) = topics::first_server(&self.bootstrap_servers);
         let span = info_span!(
             "send",
             otel.name = format!("send {topic}"),
@@ -86,7 +84,7 @@ impl Producer {
             messaging.kafka.message.key = key,
             messaging.client.id = &*self.client_id,
             server.address = host,
-            server.port = port.parse::<i64>().ok(),
+            server.port = port,
             messaging.destination.partition.id = Empty,
             messaging.kafka.offset = Empty,
             error.type = Empty,

@@ -255,7 +255,7 @@ impl Projection<'_> {
     fn take(&self, batch: &mut Batch, record: &impl Message) {
         batch.behind.insert((record.topic().to_owned(), record.partition()), record.offset() + 1);
         batch.count += 1;
-        match event::read(record, self.events) {
+        match event::read(record, self.events, self.bootstrap_servers) {
             Ok(event) => batch.events.extend(event),
             // No later attempt can read it; it stays in the topic.
             Err(error) => {

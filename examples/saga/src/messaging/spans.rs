@@ -10,6 +10,7 @@ use tracing::{Span, info_span};
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
 use super::Event;
+use crate::topics::first_server;
 
 /// Links of one span; more are left out. The SDK's own limit.
 pub const LINKS_MAX: usize = 128;
@@ -17,6 +18,7 @@ pub const LINKS_MAX: usize = 128;
 /// The span of one event worked on alone: a child of the span that created the event, and linked to it.
 pub fn process_span(group: &str, event: &Event) -> Span {
     let topic = event.kind.topic();
+    let (host, port) = first_server(&event.bootstrap_servers);
     let span = info_span!(
         "process",
         otel.name = format!("process {topic}"),
@@ -31,6 +33,8 @@ pub fn process_span(group: &str, event: &Event) -> Span {
         messaging.consumer.group.name = group,
         messaging.client.id = group,
         messaging.message.id = %event.id,
+        server.address = host,
+        server.port = port,
         event.type = event.kind.name,
         error.type = Empty,
     );
@@ -45,6 +49,7 @@ pub fn process_span(group: &str, event: &Event) -> Span {
 pub fn batch_span(group: &str, events: &[&Event]) -> Span {
     let topics: BTreeSet<String> = events.iter().map(|event| event.kind.topic()).collect();
     let destination = Vec::from_iter(topics).join(",");
+    let (host, port) = events.first().map(|event| first_server(&event.bootstrap_servers)).unwrap_or_default();
     let span = info_span!(
         parent: None,
         "process",
@@ -57,6 +62,8 @@ pub fn batch_span(group: &str, events: &[&Event]) -> Span {
         messaging.consumer.group.name = group,
         messaging.client.id = group,
         messaging.batch.message_count = events.len(),
+        server.address = host,
+        server.port = port,
         error.type = Empty,
     );
     linked(span, events)

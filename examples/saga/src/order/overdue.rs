@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::Orders;
 use super::leading::{advance, now};
 use super::saga::Input;
-use crate::database::{Conflict, NoAnswer, STATEMENT_LIMIT, begin, commit};
+use crate::database::{Conflict, NoAnswer, STATEMENT_LIMIT, begin, commit, is_passing};
 use crate::traced::Traced as _;
 use crate::{timer, trace_context};
 
@@ -35,6 +35,7 @@ async fn look(orders: &Orders) -> Result<()> {
     let rows = async { connection.query(&connection.prepare_cached(query).await?, &[&now(), &SAGAS_MAX]).await };
     let rows = timeout(STATEMENT_LIMIT, rows).await.map_err(|_| NoAnswer(STATEMENT_LIMIT))??;
     drop(connection);
+    let mut refused = Ok(());
     for row in rows {
         let (order_id, trace): (Uuid, String) = (row.try_get("order_id")?, row.try_get("trace")?);
         // The trace the order was placed in goes on, however much later.
@@ -44,10 +45,12 @@ async fn look(orders: &Orders) -> Result<()> {
         match pushed {
             // An answer has come at the same moment: so much the better.
             Err(error) if error.is::<Conflict>() => (),
+            // This saga stays the first to be due: the others must not wait for it.
+            Err(error) if !is_passing(&error) => refused = Err(error.context(format!("order {order_id}"))),
             outcome => outcome?,
         }
     }
-    Ok(())
+    refused
 }
 
 async fn push_one(orders: &Orders, order_id: Uuid) -> Result<()> {

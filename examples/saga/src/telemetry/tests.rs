@@ -81,3 +81,27 @@ fn every_span_is_counted_that_a_collector_without_an_answer_costs() {
     let said = std::io::read_to_string(said).unwrap();
     assert!(said.contains("100 spans were lost"), "{said}");
 }
+
+#[test]
+fn attributes_are_as_few_and_as_short_as_the_variables_say() {
+    use opentelemetry::KeyValue;
+    use opentelemetry::trace::{Span as _, Tracer as _};
+
+    let variable = |name: &str| match name {
+        "OTEL_ATTRIBUTE_COUNT_LIMIT" => "1".to_owned(),
+        "OTEL_EVENT_ATTRIBUTE_COUNT_LIMIT" => "2".to_owned(),
+        "OTEL_ATTRIBUTE_VALUE_LENGTH_LIMIT" => "3".to_owned(),
+        _ => String::new(),
+    };
+    let exporter = opentelemetry_sdk::trace::InMemorySpanExporter::default();
+    let provider = SdkTracerProvider::builder().with_span_limits(limits::counts(variable));
+    let provider = provider.with_simple_exporter(limits::Shortening::new(exporter.clone(), variable)).build();
+    let given = ["a", "b", "c"].map(|key| KeyValue::new(key, "gr\u{fc}n"));
+    let mut span = provider.tracer("test").start("span");
+    span.set_attributes(given.clone());
+    span.add_event("event", given.to_vec());
+    span.end();
+    let span = exporter.get_finished_spans().unwrap().remove(0);
+    let kept = ["a", "b"].map(|key| KeyValue::new(key, "gr\u{fc}"));
+    assert_eq!((&span.attributes[..], &span.events[0].attributes[..]), (&kept[..1], &kept[..]));
+}

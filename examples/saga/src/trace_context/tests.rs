@@ -57,6 +57,20 @@ fn what_came_in_goes_out_and_no_empty_tracestate() {
 }
 
 #[test]
+fn properties_of_baggage_pass_unchanged_and_nothing_unprintable_leaves() {
+    let passed = |name: &str, value: &str| {
+        let fields = fields(&DEFAULT, &remote([("traceparent", TRACEPARENT), (name, value)]));
+        fields.into_iter().find(|(known, _)| *known == name).map(|(_, value)| value)
+    };
+    for baggage in ["k=v;%00", "k=v;%2500", "k=v;a=%0Atraceparent;b", "k=%00"] {
+        assert_eq!(passed("baggage", baggage).as_deref(), Some(baggage));
+    }
+    for (name, value) in [("baggage", "k=v;a\0b"), ("baggage", "k=v;a\nb"), ("tracestate", "k=a\0b")] {
+        assert_eq!(passed(name, value), None, "{value:?}");
+    }
+}
+
+#[test]
 fn no_span_makes_no_headers() {
     assert_eq!(fields(&DEFAULT, &Context::new()), []);
     assert_eq!(current_fields(), []);

@@ -9,8 +9,18 @@ use crate::trace_context;
 fn event(flags: &str) -> Event {
     let traceparent = format!("00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-{flags}");
     let context = trace_context::remote([("traceparent", traceparent.as_str())]);
-    let (id, key) = Default::default();
-    Event { id, kind: ORDER_PLACED, key, partition: 0, offset: 0, committed_ms: 0, context, payload: Vec::new() }
+    let (id, key, bootstrap_servers) = Default::default();
+    Event {
+        id,
+        kind: ORDER_PLACED,
+        key,
+        bootstrap_servers,
+        partition: 0,
+        offset: 0,
+        committed_ms: 0,
+        context,
+        payload: Vec::new(),
+    }
 }
 
 #[test]
