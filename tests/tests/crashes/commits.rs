@@ -5,7 +5,7 @@ use pillion_tests::ledger::Breach;
 use pillion_tests::proxy::{END_TXN, Fault, PRODUCE, Proxy};
 use pillion_tests::waiting::{PATIENCE, wait_for};
 
-use crate::scene::{Scene, connector, wait_for_slot};
+use crate::scene::{Scene, connector};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killed_before_end_txn_its_transaction_is_published_by_the_next() -> Result<()> {
@@ -55,8 +55,9 @@ async fn killed_between_commit_and_confirmation_nothing_is_published_again() -> 
     scene.connector.terminate().await?;
     let behind = postgres.replace(&address, &proxy.address().to_string());
     scene.connector = connector(&behind, &scene.bootstrap(), &[])?;
-    // What still comes may be of the one before.
-    wait_for_slot(&scene.postgres).await?;
+    // What still comes may be of the one before, and so may the slot's being active.
+    wait_for("its session", || async { Ok(scene.connector.log().contains("replication started").then_some(())) })
+        .await?;
     scene.events_arrive(200).await?;
 
     proxy.hold_requests(true);
