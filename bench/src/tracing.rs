@@ -71,7 +71,8 @@ impl TracingSuite {
         let (begun, steal) = (Instant::now(), StealClock::start());
         let scale = match self.quick {
             true => Scale { broker_turns: 3, drain_turns: 1, rows: 20_000 },
-            false => Scale { broker_turns: 24, drain_turns: 4, rows: 100_000 },
+            // Drains of some seconds: in one of a single second, a breath or a commit more is several per cent.
+            false => Scale { broker_turns: 24, drain_turns: 4, rows: 400_000 },
         };
         let rounds = self.rounds.unwrap_or(if self.quick { 1 } else { 5 });
         ensure!(rounds > 0, "one round at least");
