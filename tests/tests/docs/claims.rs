@@ -55,7 +55,7 @@ fn suites_have_the_results_of_their_last_run() {
 #[test]
 fn the_comparison_has_the_connectors_figures() {
     let (comparison, connector) = (read("docs/comparison.md"), read("docs/connector.md"));
-    for figure in ["94,900", "24,000", "141,900", "22,800", "1,814 MB", "8,808", "24 MB", "19 ms"] {
+    for figure in ["52,600", "11,800", "62,900", "12,600", "1,670 MB", "0, 443", "16 MB", "19 ms"] {
         assert!(comparison.contains(figure), "docs/comparison.md no longer has {figure}: hold its new figure here");
         assert!(connector.contains(figure), "docs/connector.md has another figure in place of {figure}");
     }
