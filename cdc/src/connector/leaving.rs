@@ -23,9 +23,9 @@ impl<S: ReplicationSession, P: Publisher> Stream<'_, S, P> {
             Ended::Cancelled | Ended::Fatal(_) => {
                 // What waits behind a refused row or commit may be accepted, and its progress would speak for both.
                 self.is_torn |= matches!(ended, Ended::Fatal(ConnectorError::Broker { .. }));
-                let is_row = matches!(ended, Ended::Fatal(ConnectorError::Row { .. }));
+                let is_row = matches!(ended, Ended::Fatal(ConnectorError::Row { .. } | ConnectorError::Table(_)));
                 let settling = async {
-                    // The rows before the one that cannot be published are good.
+                    // The rows before the one that cannot be published are good, and may not fit the options that it needs.
                     if is_row { self.settle_partial().await } else { self.settle().await }
                 };
                 let _ = tokio::time::timeout(LEAVE_TIMEOUT, settling).await;

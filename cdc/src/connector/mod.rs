@@ -70,7 +70,7 @@ pub enum ConnectorError {
         #[source]
         reason: PublishError,
     },
-    /// A table of the publication does not look like an outbox.
+    /// A table of the publication does not look like an outbox. Rows from before it changed are published.
     #[error(transparent)]
     Table(#[from] LayoutError),
     /// A row no record can be made of or that the broker refuses, and `on.error` is `stop`. Rows before it are

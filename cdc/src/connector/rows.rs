@@ -20,7 +20,7 @@ use crate::pgoutput::{Cell, Message};
 use crate::progress::{Divergence, SourceName};
 use crate::publish::{Asked, PublishError, Publisher};
 use crate::replication::ReplicationSession;
-use crate::router::{OutboxEvent, Poison, PoisonContent, RouteError};
+use crate::router::{LayoutError, OutboxEvent, Poison, PoisonContent, RouteError};
 
 /// Topics remembered as existing; beyond it they are asked for again.
 const KNOWN_TOPICS_MAX: usize = 10_000;
@@ -87,6 +87,10 @@ impl<S: ReplicationSession, P: Publisher> Stream<'_, S, P> {
         let Table { name, layout } = self.tables.get(relation_id).map_err(Ended::Fatal)?.clone();
         let Some(layout) = layout else { return Ok(()) };
         let (position, commit_time_micros) = self.next_row(name)?;
+        let layout = match layout {
+            Ok(layout) => layout,
+            Err(error) => return self.unfit_row(&position, &error),
+        };
         if self.is_published(&position, || layout.id_of(row))? {
             return Ok(());
         }
@@ -106,6 +110,13 @@ impl<S: ReplicationSession, P: Publisher> Stream<'_, S, P> {
             Ok(event) => self.publish(event, position, commit_time_micros).await,
             Err(error) => self.poison(position, error.into(), poison).await,
         }
+    }
+
+    /// A row of a table that does not fit the options.
+    fn unfit_row(&mut self, position: &RowPosition, error: &LayoutError) -> Result<(), Ended> {
+        // Its id cannot be read; its position has to do.
+        let id = self.unit.progress().last_event_id.clone();
+        if self.is_published(position, || id)? { Ok(()) } else { Err(Ended::Fatal(error.clone().into())) }
     }
 
     /// `cut_from` is the size of a message of which `content` is only the beginning.

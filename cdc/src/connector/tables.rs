@@ -7,7 +7,7 @@ use super::ConnectorError;
 use crate::config::ConnectorConfig;
 use crate::pgoutput::{Operation, Relation};
 use crate::quoting::TableName;
-use crate::router::{InvalidOperation, Router, TableLayout};
+use crate::router::{InvalidOperation, LayoutError, Router, TableLayout};
 
 /// More tables than any publication of outboxes has: a bound on memory, not a feature.
 const TABLES_MAX: usize = 10_000;
@@ -24,8 +24,9 @@ pub(super) struct Tables {
 #[derive(Clone)]
 pub(super) struct Table {
     pub(super) name: Arc<str>,
-    /// None for a table that is not one of the connector's.
-    pub(super) layout: Option<Arc<TableLayout>>,
+    /// None for a table that is not one of the connector's. One that does not fit the options is an error at its first row
+    /// that is not published yet: the stream may repeat rows from before a column was renamed.
+    pub(super) layout: Option<Result<Arc<TableLayout>, Arc<LayoutError>>>,
 }
 
 impl Tables {
@@ -42,7 +43,7 @@ impl Tables {
     pub(super) fn describe(&mut self, router: &Router, relation: &Relation) -> Result<(), ConnectorError> {
         let name = TableName { schema: relation.schema.clone(), name: relation.name.clone() };
         let layout = match self.included.contains(&name) {
-            true => Some(Arc::new(router.layout(relation)?)),
+            true => Some(router.layout(relation).map(Arc::new).map_err(Arc::new)),
             false => {
                 tracing::warn!(table = %name, "the publication covers a table that is not in table.include.list; its rows are ignored");
                 None

@@ -14,10 +14,10 @@ async fn a_renamed_column_stops_the_connector_until_the_option_follows() -> Resu
     let running = start(config(&server), &recorder);
     running.until_streaming().await;
     let client = server.connect().await?;
-    insert(&client, "outbox", 1).await?;
-    client.batch_execute("alter table outbox rename column payload to body").await?;
-    let row = format!("('{}', 'order', '1', 'T', '{{}}')", id(2));
-    client.batch_execute(&format!("insert into outbox values {row}")).await?;
+    // One transaction, so that its first row is still to be committed at the stop, and comes again behind it.
+    let [first, second] =
+        [1, 2].map(|number| format!("insert into outbox values ('{}', 'order', '1', 'T', '{{}}')", id(number)));
+    client.batch_execute(&format!("{first}; alter table outbox rename column payload to body; {second}")).await?;
     let error = running.task.await?.unwrap_err();
     assert!(matches!(error, ConnectorError::Table(_)), "{error}");
     assert!(error.to_string().contains("public.outbox has no column `payload`"), "{error}");
@@ -26,7 +26,7 @@ async fn a_renamed_column_stops_the_connector_until_the_option_follows() -> Resu
     config.set("table.field.event.payload", "body")?;
     let running = start(config, &recorder);
     recorder.until_id(&id(2)).await;
-    assert!(ids(&recorder).ends_with(&[id(2)]));
+    assert_eq!(ids(&recorder), [id(1), id(2)]);
     running.stop().await?;
     Ok(())
 }
