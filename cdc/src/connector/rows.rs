@@ -115,8 +115,7 @@ impl<S: ReplicationSession, P: Publisher> Stream<'_, S, P> {
     /// A row of a table that does not fit the options.
     fn unfit_row(&mut self, position: &RowPosition, error: &LayoutError) -> Result<(), Ended> {
         // Its id cannot be read; its position has to do.
-        let id = self.unit.progress().last_event_id.clone();
-        if self.is_published(position, || id)? { Ok(()) } else { Err(Ended::Fatal(error.clone().into())) }
+        if self.is_published(position, || None)? { Ok(()) } else { Err(Ended::Fatal(error.clone().into())) }
     }
 
     /// `cut_from` is the size of a message of which `content` is only the beginning.
