@@ -1,13 +1,16 @@
-//! The broker's settings: Kafka's names and defaults where Kafka has them.
+//! All settings of the broker and its topics, with Kafka's names and defaults where Kafka has them.
 
 mod dynamic;
 mod kept;
 mod limits;
+mod log_config;
 mod log_settings;
 mod memory;
 mod rows;
 #[cfg(test)]
 mod tests;
+pub(crate) mod topic;
+mod volume;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -16,12 +19,14 @@ use std::time::Duration;
 use thiserror::Error;
 
 pub(crate) use dynamic::{DynamicConfigError, Layer, Scope, Settings, SettingsInForce};
-pub(crate) use limits::{FULL_BATCH_BYTES, Limits, RequestLimits};
+pub(crate) use limits::{FULL_BATCH_BYTES, Limits, PARTITION_BYTES, RequestLimits};
+pub(crate) use log_config::LogConfig;
 pub(crate) use log_settings::LogSettings;
 pub use memory::{MemoryBudget, MemoryPool};
 pub(crate) use rows::{Setting, TakesEffect};
+pub(crate) use volume::Volume;
 
-use crate::topic_config::TopicValues;
+use crate::config::topic::TopicValues;
 use kept::KEPT;
 use log_settings::LOG_SETTINGS;
 use memory::BudgetSetting;

@@ -9,16 +9,17 @@ use bytes::Bytes;
 use pillion_wire::records::{Compression, TimestampType};
 use uuid::Uuid;
 
-use crate::decompression::DecompressionPool;
-use crate::dispatch::{self, Parsed};
-use crate::groups::record_codec::{self, DecodedRecord};
-use crate::kafka_directory;
-use crate::log::format::{
+use crate::api::dispatch::{self, Parsed};
+use crate::api::network::frame_reader::Next;
+use crate::api::network::{FrameReader, RequestMemory};
+use crate::coordinator::groups::record_codec::{self, DecodedRecord};
+use crate::coordinator::transactions;
+use crate::partition::validate::{Admission, Allowance, admit};
+use crate::server::kafka_directory;
+use crate::storage::decompression::DecompressionPool;
+use crate::storage::log::format::{
     leader_epoch_checkpoint, names, offset_checkpoint, partition_metadata, producer_snapshot, transaction_index,
 };
-use crate::network::{FrameReader, Next, RequestMemory};
-use crate::partition::validate::{Admission, Allowance, admit};
-use crate::transactions;
 
 /// A format that only this crate reads.
 pub struct Format {

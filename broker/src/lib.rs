@@ -1,57 +1,40 @@
 //! The broker: accept → frame → dispatch → handler → partition → log.
 //!
 //! It knows nothing of Postgres or of the connector, which speaks Kafka's protocol to it like any client.
+//! ARCHITECTURE.md gives the order of the modules; each imports only from those below it.
 
 mod accounting;
-mod broker;
-mod catalogue;
-mod checkpoints;
+mod api;
 mod clock;
 mod config;
-mod data_directory;
-mod decompression;
-mod descriptors;
-mod disk;
-mod dispatch;
-mod error_codes;
-mod features;
+mod coordinator;
 #[cfg(feature = "fuzzing")]
 pub mod fuzzing;
-mod groups;
-mod handlers;
-mod hosting;
 pub mod inspect;
-mod internal_topics;
-mod kafka_directory;
 #[cfg(test)]
 #[path = "../tests/fixtures/kafka.rs"]
 mod kafka_fixture;
-mod leftovers;
-mod log;
-mod log_settings;
-mod maintenance;
+mod metadata;
 mod metrics;
-mod network;
-mod opening;
 mod partition;
+mod server;
 mod spans;
-mod start;
-mod sync;
-mod topic_config;
-mod transactions;
+mod state;
+mod storage;
 
-pub use catalogue::CatalogueError;
 pub use config::{
     BrokerConfig, BrokerSpanMode, ConfigError, Durability, ListenerConfig, MemoryBudget, MemoryPool, SettingDescription,
 };
-pub use data_directory::DataDirectoryError;
-pub use descriptors::reserve_descriptors;
-pub use disk::{Disk, DiskFile, Entry, HeldSyncs, MappedFile, RealDisk, SimulatedDisk, Space};
-pub use kafka_directory::{AdoptionError, MetadataRecordError};
-pub use leftovers::LeftoversError;
-pub use log::LogError;
+pub use metadata::catalogue::CatalogueError;
 pub use metrics::{
-    ApiSnapshot, BrokerObserver, BrokerSnapshot, DiskSnapshot, GroupSnapshot, GroupTopicSnapshot, HistogramSnapshot,
-    NetworkSnapshot, SnapshotLimits, TopicSnapshot, Unready,
+    ApiSnapshot, BrokerSnapshot, DiskSnapshot, GroupSnapshot, GroupTopicSnapshot, HistogramSnapshot, NetworkSnapshot,
+    SnapshotLimits, TopicSnapshot,
 };
-pub use start::{Broker, RunningBroker, StartError, StopError};
+pub use server::descriptors::reserve_descriptors;
+pub use server::kafka_directory::{AdoptionError, MetadataRecordError};
+pub use server::leftovers::LeftoversError;
+pub use server::observer::{BrokerObserver, Unready};
+pub use server::start::{Broker, RunningBroker, StartError, StopError};
+pub use storage::data_directory::DataDirectoryError;
+pub use storage::disk::{Disk, DiskFile, Entry, HeldSyncs, MappedFile, RealDisk, SimulatedDisk, Space};
+pub use storage::log::LogError;

@@ -27,8 +27,8 @@ use pillion_trace_context::{TraceParent, conventions};
 use pillion_wire::records::BatchHeader;
 
 use crate::config::{BrokerConfig, BrokerSpanMode, Durability};
-use crate::log::Appended;
 use crate::partition::{AppendError, Partition};
+use crate::storage::log::Appended;
 
 static SCOPE: LazyLock<InstrumentationScope> = LazyLock::new(|| conventions::scope("pillion"));
 

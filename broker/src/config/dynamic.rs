@@ -14,7 +14,7 @@ use parking_lot::RwLock;
 use thiserror::Error;
 
 use super::{BrokerConfig, ConfigError, Setting, TakesEffect, setting};
-use crate::topic_config::{ConfigChange, ConfigKind, NotAList, list};
+use crate::config::topic::{ConfigChange, ConfigKind, NotAList, list};
 
 /// For which brokers a change is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,7 +4,7 @@
 //! would promise safety is refused instead.
 
 use super::{Setting, TakesEffect};
-use crate::topic_config::ConfigKind;
+use crate::config::topic::ConfigKind;
 
 /// A setting with the default that Kafka has; empty for none.
 macro_rules! kept {

@@ -3,8 +3,9 @@
 //! A derived limit only ever lowers a default, and an explicit setting takes precedence over it.
 
 use super::{BrokerConfig, Layer, MemoryBudget, MemoryPool, SettingsInForce, setting};
-use crate::catalogue::PARTITION_BYTES;
 
+/// The memory of a partition that is written to, with one segment and one producer.
+pub(crate) const PARTITION_BYTES: usize = 3 << 10;
 /// The cost of an idle connection: its task, its socket and its queues.
 const CONNECTION_BYTES: usize = 4 << 10;
 /// The cost of a partition in a fetch session, with its share of the topic's name.

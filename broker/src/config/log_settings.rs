@@ -6,8 +6,8 @@
 use std::time::Duration;
 
 use super::{BrokerConfig, Setting, TakesEffect};
-use crate::disk::Volume;
-use crate::topic_config::{ConfigKind, TopicConfigKey, TopicValues, topic_config_key};
+use crate::config::Volume;
+use crate::config::topic::{ConfigKind, TopicConfigKey, TopicValues, topic_config_key};
 
 const HOUR_MS: i64 = 60 * 60 * 1000;
 

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use super::{BrokerConfig, BrokerSpanMode, BudgetSetting, ConfigError, Durability, MemoryBudget};
-use crate::topic_config::ConfigKind;
+use crate::config::topic::ConfigKind;
 
 /// When a change of a setting takes effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

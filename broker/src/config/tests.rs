@@ -2,7 +2,7 @@ mod budget;
 mod documentation;
 
 use super::*;
-use crate::topic_config::{TOPIC_CONFIG_KEYS, TopicConfig};
+use crate::config::topic::{TOPIC_CONFIG_KEYS, TopicConfig};
 
 fn configured(settings: &[(&str, &str)]) -> BrokerConfig {
     let mut config = BrokerConfig::new("data", "127.0.0.1:0");

@@ -8,9 +8,9 @@ use super::index::{Entries, aborted_transactions, offset_entries, time_entries};
 use super::item::{Item, ProducerItem, RecordItem};
 use super::segment::content_limits;
 use super::{Batch, ControlMarker, FileKind, InspectError, Piece, Segment, entries, file_name, small_file};
-use crate::data_directory::base64;
-use crate::error_codes::in_words;
-use crate::log::format::{
+use crate::storage::data_directory::base64;
+use crate::storage::in_words;
+use crate::storage::log::format::{
     FormatError, leader_epoch_checkpoint, names, offset_checkpoint, partition_metadata, producer_snapshot,
 };
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use serde::Serialize;
 
 use super::file_name;
-use crate::log::format::names::{self, Kind};
+use crate::storage::log::format::names::{self, Kind};
 
 /// What a file in a data directory holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]

@@ -6,10 +6,10 @@ use std::path::Path;
 
 use super::InspectError;
 use super::finding::{Findings, REBUILT, RECOVERED};
-use crate::log::format::offset_index::OffsetIndexEntry;
-use crate::log::format::time_index::TimeIndexEntry;
-use crate::log::format::transaction_index::AbortedTransaction;
-use crate::log::format::{offset_index, time_index, transaction_index};
+use crate::storage::log::format::offset_index::OffsetIndexEntry;
+use crate::storage::log::format::time_index::TimeIndexEntry;
+use crate::storage::log::format::transaction_index::AbortedTransaction;
+use crate::storage::log::format::{offset_index, time_index, transaction_index};
 
 /// An entry of an offset index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

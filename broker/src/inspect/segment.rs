@@ -15,7 +15,7 @@ use serde::Serialize;
 
 use super::{InspectError, resync};
 use crate::config::MemoryBudget;
-use crate::error_codes::in_words;
+use crate::storage::in_words;
 
 /// Read at a time when a checksum is computed.
 const CHUNK_BYTES: usize = 256 * 1024;

@@ -6,7 +6,6 @@
 //! Invariant: counters only grow while the process runs, whatever becomes of topics.
 
 mod histogram;
-mod observer;
 mod snapshot;
 
 #[cfg(test)]
@@ -16,13 +15,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 pub use histogram::HistogramSnapshot;
-pub use observer::{BrokerObserver, Unready};
 pub use snapshot::{
     ApiSnapshot, BrokerSnapshot, DiskSnapshot, GroupSnapshot, GroupTopicSnapshot, NetworkSnapshot, SnapshotLimits,
     TopicSnapshot,
 };
 
-use crate::dispatch::APIS;
 use histogram::Histogram;
 
 /// A number that only grows, alone on its cache lines: workers add to different ones at the same time.
@@ -36,16 +33,16 @@ impl Counter {
         self.0.fetch_add(amount, Ordering::Relaxed);
     }
 
-    fn get(&self) -> u64 {
+    pub(crate) fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
 /// All that is counted.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Metrics {
-    /// In the order of [`APIS`].
-    requests: Vec<Histogram>,
+    /// Request latencies, in the order of the dispatch table.
+    pub(crate) requests: Vec<Histogram>,
     /// Bytes read from connections.
     pub(crate) received_bytes: Counter,
     /// Bytes written to connections, those sent from files among them.
@@ -70,27 +67,13 @@ pub(crate) struct Metrics {
     pub(crate) sync_failures: Counter,
 }
 
-impl Default for Metrics {
-    fn default() -> Self {
-        Self {
-            requests: APIS.iter().map(|_| Histogram::default()).collect(),
-            received_bytes: Counter::default(),
-            sent_bytes: Counter::default(),
-            connections_opened: Counter::default(),
-            connections_closed: Counter::default(),
-            connections_refused: Counter::default(),
-            protocol_errors: Counter::default(),
-            appended_records: Counter::default(),
-            appended_bytes: Counter::default(),
-            fetched_bytes: Counter::default(),
-            syncs: Histogram::default(),
-            sync_failures: Counter::default(),
-        }
-    }
-}
-
 impl Metrics {
-    /// A request to the API at `place` of [`APIS`] has its answer, so long after it was read.
+    /// Metrics with a latency histogram for each of `apis` APIs.
+    pub(crate) fn new(apis: usize) -> Self {
+        Self { requests: (0..apis).map(|_| Histogram::default()).collect(), ..Self::default() }
+    }
+
+    /// A request to the API at `place` of the dispatch table has its answer, so long after it was read.
     pub(crate) fn answered(&self, place: usize, after: Duration) {
         if let Some(latency) = self.requests.get(place) {
             latency.observe(after);

@@ -14,7 +14,7 @@ use super::waiters::Ready;
 use super::{AppendError, Partition, SLOW_FOR, SLOW_WRITE, State};
 use crate::clock::now_ms;
 use crate::config::Durability;
-use crate::log::{Appended, Verdict};
+use crate::storage::log::{Appended, Verdict};
 
 /// When an append is to be synced.
 #[derive(Debug, Clone, Copy)]
@@ -51,7 +51,7 @@ impl Partition {
         if state.closed.is_none() && !state.sync_queued && state.log.next_offset() > state.durable_end {
             state.sync_queued = true;
             drop(state);
-            self.shared.scheduler.schedule(Arc::clone(self) as Arc<dyn crate::sync::SyncJob>);
+            self.shared.scheduler.schedule(Arc::clone(self) as Arc<dyn crate::partition::sync::SyncJob>);
         }
     }
 
@@ -114,7 +114,7 @@ impl Partition {
         let is_listed = state.sync_deferred;
         drop(state);
         if schedule {
-            self.shared.scheduler.schedule(Arc::clone(self) as Arc<dyn crate::sync::SyncJob>);
+            self.shared.scheduler.schedule(Arc::clone(self) as Arc<dyn crate::partition::sync::SyncJob>);
         }
         ready.run();
         if is_listed || self.shared.dirty.is_near_limit() {

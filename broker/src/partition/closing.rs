@@ -1,7 +1,7 @@
 //! A partition at a clean stop.
 
 use super::Partition;
-use crate::log::LogError;
+use crate::storage::log::LogError;
 
 /// How what a clean stop writes becomes durable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -6,9 +6,9 @@ use parking_lot::MutexGuard;
 
 use super::{Partition, State};
 use crate::config::MemoryBudget;
-use crate::log::compaction::CompactionError;
-use crate::log::compaction::plan::Cleanable;
-use crate::log::{CleanedGroup, LogError};
+use crate::storage::log::compaction::CompactionError;
+use crate::storage::log::compaction::plan::Cleanable;
+use crate::storage::log::{CleanedGroup, LogError};
 
 impl Partition {
     /// What can be compacted now, where it is time to.

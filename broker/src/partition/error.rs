@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
-use crate::log::{LogError, MarkerError, SequenceError};
+use crate::storage::log::{LogError, MarkerError, SequenceError};
 
 /// An append that did not happen, or whose durability is unknown.
 #[derive(Debug, Clone, Error)]

@@ -13,7 +13,7 @@ use pillion_wire::records::BatchHeader;
 use super::{AppendError, Partition, State};
 use crate::clock::now_ms;
 use crate::config::{BrokerConfig, MemoryBudget, MemoryPool};
-use crate::log::LogUsage;
+use crate::storage::log::LogUsage;
 
 /// The cost of one producer in one partition, with its share of the hash table.
 const PRODUCER_BYTES: usize = 192;
@@ -153,7 +153,7 @@ impl Partition {
         let first = refusals.as_mut().and_then(|refusals| refusals.pop(&key));
         let (sequence, expected) = (header.base_sequence, first.unwrap_or(i32::MAX).min(header.base_sequence));
         if sequence > expected {
-            admitted = admitted.and(Err(crate::log::SequenceError::OutOfOrder { sequence, expected }.into()));
+            admitted = admitted.and(Err(crate::storage::log::SequenceError::OutOfOrder { sequence, expected }.into()));
         }
         if admitted.is_err() {
             refusals.get_or_insert_with(|| LruCache::new(REFUSALS_MAX)).put(key, expected);

@@ -14,7 +14,9 @@ mod measures;
 mod memory;
 mod offline;
 mod reading;
+mod signal;
 mod space;
+pub(crate) mod sync;
 mod sync_job;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -34,18 +36,18 @@ pub(crate) use deferred::DeferredSyncs;
 pub(crate) use error::AppendError;
 pub(crate) use isolation::Isolation;
 pub(crate) use memory::LogMemory;
+pub(crate) use signal::Signal;
 pub(crate) use space::{GuardedDisk, Reserve, SpaceGuard};
 pub(crate) use transactions::MarkerGuard;
 pub(crate) use upkeep::PartitionCheckpoint;
 pub(crate) use waiters::{Completion, HighWatermarkWatcher};
 
 use crate::config::Durability;
-use crate::decompression::DecompressionPool;
-use crate::disk::{Disk, OpenFiles};
-use crate::log::{Log, LogPosition, LogUsage};
-use crate::maintenance::Signal;
 use crate::metrics::Metrics;
-use crate::sync::{DirtyBytes, SyncScheduler};
+use crate::partition::sync::{DirtyBytes, SyncScheduler};
+use crate::storage::decompression::DecompressionPool;
+use crate::storage::disk::{Disk, OpenFiles};
+use crate::storage::log::{Log, LogPosition, LogUsage};
 use waiters::{Ready, Turn, Waiters};
 
 /// A write slower than this moves the partition's writes to a blocking thread for [`SLOW_FOR`].

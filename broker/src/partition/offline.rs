@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use super::{AppendError, Partition, PartitionCheckpoint, PartitionShared};
-use crate::disk::is_out_of_space;
-use crate::log::{Log, LogError, Opening};
+use crate::storage::disk::is_out_of_space;
+use crate::storage::log::{Log, LogError, Opening};
 
 /// Why a partition is neither read nor written, and what its checkpoints said.
 pub(super) struct Unreadable {

@@ -1,7 +1,9 @@
 //! Reading a partition: what is in memory under its lock, what must come from the disk without.
 
 use super::{AppendError, Isolation, Partition, PartitionOffsets, State};
-use crate::log::{AbortedTransaction, LogError, LogPosition, LogSlice, LogView, ReadFrom, TimestampedOffset, Viewed};
+use crate::storage::log::{
+    AbortedTransaction, LogError, LogPosition, LogSlice, LogView, ReadFrom, TimestampedOffset, Viewed,
+};
 
 /// Times that a reader looks again when segments are deleted or compacted under it.
 const ATTEMPTS_MAX: usize = 100;
@@ -27,10 +29,10 @@ impl Partition {
     }
 
     /// The bytes that answer a fetch at `offset`: below the high watermark or the last stable offset, as
-    /// [`crate::log::Log::read`]. From the disk it waits without holding the partition.
+    /// [`crate::storage::log::Log::read`]. From the disk it waits without holding the partition.
     ///
     /// # Errors
-    /// As [`crate::log::Log::read`].
+    /// As [`crate::storage::log::Log::read`].
     pub(crate) fn read(
         &self,
         offset: i64,
@@ -133,7 +135,7 @@ impl Partition {
         self.state.lock().log.epoch_at(offset)
     }
 
-    /// As [`crate::log::Log::end_of_epoch`].
+    /// As [`crate::storage::log::Log::end_of_epoch`].
     pub(crate) fn end_of_epoch(&self, epoch: i32) -> Option<(i32, i64)> {
         self.state.lock().log.end_of_epoch(epoch)
     }

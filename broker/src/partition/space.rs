@@ -13,7 +13,9 @@ use std::time::{Duration, Instant};
 pub(crate) use guarded_disk::GuardedDisk;
 pub(crate) use reserve::Reserve;
 
-use crate::disk::{Disk, Space, Volume};
+use crate::storage::disk::{Disk, Space};
+
+use crate::config::Volume;
 
 /// How long a reading of the free space is used.
 const BELIEVED_FOR: Duration = Duration::from_secs(1);

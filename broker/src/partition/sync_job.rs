@@ -7,7 +7,7 @@ use super::waiters::Ready;
 use super::{AppendError, Partition};
 use crate::clock::now_ms;
 use crate::config::Durability;
-use crate::sync::SyncJob;
+use crate::partition::sync::SyncJob;
 
 impl SyncJob for Partition {
     fn run(self: Arc<Self>) -> bool {

@@ -11,8 +11,8 @@ use pillion_wire::records::{BatchBuilder, BatchHeader, BatchProducer, Compressio
 use uuid::Uuid;
 
 use super::*;
-use crate::disk::{Disk, SimulatedDisk};
-use crate::log::{Appended, LogConfig, Opening, ReadFrom};
+use crate::storage::disk::{Disk, SimulatedDisk};
+use crate::storage::log::{Appended, LogConfig, Opening, ReadFrom};
 
 const LONG: Duration = Duration::from_secs(20);
 

@@ -11,7 +11,7 @@ use pillion_wire::records::{BatchHeader, EndTransactionMarker, control_batch};
 use super::appending::Hurry;
 use super::{AppendError, Partition, State};
 use crate::clock::now_ms;
-use crate::log::{Appended, ProducerSnapshotEntry};
+use crate::storage::log::{Appended, ProducerSnapshotEntry};
 
 /// What stood in a partition when its transaction coordinator was asked about a producer: the answer is good as long as
 /// no marker has been written since.

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use super::{AppendError, Partition};
-use crate::log::{Due, Log, LogConfig, LogError};
-use crate::sync::SyncJob;
+use crate::partition::sync::SyncJob;
+use crate::storage::log::{Due, Log, LogConfig, LogError};
 
 /// Bytes behind the recovery point that a start may have to look at: fewer are not worth a checkpoint. Ten thousand
 /// partitions with as many each are read in about a second on two cores.

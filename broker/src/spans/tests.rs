@@ -11,8 +11,8 @@ use pillion_wire::records::{BatchBuilder, Compression, Record, RecordHeader};
 use prost::Message;
 
 use super::*;
-use crate::disk::SimulatedDisk;
 use crate::partition::tests::partition;
+use crate::storage::disk::SimulatedDisk;
 
 const SAMPLED: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 const SAME_TRACE: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-1111111111111111-01";

@@ -7,7 +7,7 @@ use crate::workspace::{File, assert_exceptions_are_needed, assert_none, rust_fil
 
 /// Files that may hold `unsafe`, each with its reason.
 const UNSAFE_FILES: &[(&str, &str)] = &[
-    ("broker/src/disk/mapped.rs", "memory of a file is unsafe in itself: the file must not change under it"),
+    ("broker/src/storage/disk/mapped.rs", "memory of a file is unsafe in itself: the file must not change under it"),
     ("pillion/src/allocator.rs", "mallopt is a C function without a safe wrapper"),
     (
         "pillion/src/loaded_code.rs",

@@ -9,7 +9,37 @@ struct Order {
     modules: &'static [&'static str],
 }
 
-const ORDERS: [Order; 5] = [
+const ORDERS: &[Order] = &[
+    Order {
+        folder: "broker/src/",
+        modules: &[
+            "fuzzing",
+            "inspect",
+            "server",
+            "api",
+            "state",
+            "spans",
+            "coordinator",
+            "metadata",
+            "partition",
+            "storage",
+            "config",
+            "metrics",
+            "accounting",
+            "clock",
+        ],
+    },
+    Order {
+        folder: "broker/src/server/",
+        modules: &["start", "observer", "maintenance", "opening", "kafka_directory", "leftovers", "descriptors"],
+    },
+    Order {
+        folder: "broker/src/api/",
+        modules: &["connection", "dispatch", "handlers", "error_codes", "features", "network"],
+    },
+    Order { folder: "broker/src/coordinator/", modules: &["transactions", "groups", "runtime"] },
+    Order { folder: "broker/src/metadata/", modules: &["checkpoints", "catalogue"] },
+    Order { folder: "broker/src/storage/", modules: &["log", "data_directory", "decompression", "disk", "names"] },
     Order {
         folder: "cdc/src/",
         modules: &[
@@ -69,6 +99,10 @@ const ORDERS: [Order; 5] = [
     },
 ];
 
+/// The one cycle that is allowed: the dispatch table names the handlers, and they take its `Call`.
+const HANDLERS: &str = "broker/src/api/handlers/";
+const DISPATCH: &str = "crate::api::dispatch::";
+
 /// The module path of a file or folder, from the root of its crate.
 fn module_path(path: &str) -> Vec<&str> {
     let (_, inside) = path.split_once("/src/").expect("a module is below src");
@@ -98,7 +132,8 @@ fn complaints(path: &str, source: &str, order: &Order) -> Vec<String> {
         // would hide the module that it comes from.
         target.get(folder.len()).is_some_and(|name| rank(name).map_or(folder.is_empty(), |rank| rank < own_rank))
     };
-    let upward = paths(code).into_iter().filter(is_upward);
+    let is_allowed = |named: &String| path.starts_with(HANDLERS) && named.starts_with(DISPATCH);
+    let upward = paths(code).into_iter().filter(|named| is_upward(named) && !is_allowed(named));
     upward.map(|named| format!("{path} names {named}, which is not below {own}")).collect()
 }
 
@@ -106,9 +141,12 @@ fn complaints(path: &str, source: &str, order: &Order) -> Vec<String> {
 fn modules_import_only_downwards() {
     let sources = rust_files();
     let mut found = Vec::new();
-    for order in &ORDERS {
-        let inside: Vec<_> =
-            sources.iter().filter(|file| file.path.starts_with(order.folder) && !file.is_test()).collect();
+    for order in ORDERS {
+        let inside: Vec<_> = sources
+            .iter()
+            .filter(|file| file.path.starts_with(order.folder) && !file.is_test())
+            .filter(|file| !file.path.contains("/simulation/"))
+            .collect();
         let depth = module_path(order.folder).len();
         for name in order.modules {
             let exists = inside.iter().any(|file| module_path(&file.path).get(depth) == Some(name));

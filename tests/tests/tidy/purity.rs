@@ -33,11 +33,23 @@ const PURE: [Pure; 8] = [
     Pure { folder: "cdc/src/router/", also: &[], but: None },
     // Its files come through the disk's seam, its time from its caller; requests are the handlers' business.
     // Its simulation is a test, which tells its stories on several threads.
-    Pure { folder: "broker/src/log/", also: &["pillion_wire::messages"], but: Some("broker/src/log/simulation") },
+    Pure {
+        folder: "broker/src/storage/log/",
+        also: &["pillion_wire::messages"],
+        but: Some("broker/src/storage/log/simulation"),
+    },
     // The group's state machine; the coordinator gives it the time and does what it decides.
-    Pure { folder: "broker/src/groups/", also: &[], but: Some("broker/src/groups/coordinator") },
+    Pure {
+        folder: "broker/src/coordinator/groups/",
+        also: &[],
+        but: Some("broker/src/coordinator/groups/coordinator"),
+    },
     // The transactional ids' state machine, likewise.
-    Pure { folder: "broker/src/transactions/", also: &[], but: Some("broker/src/transactions/coordinator") },
+    Pure {
+        folder: "broker/src/coordinator/transactions/",
+        also: &[],
+        but: Some("broker/src/coordinator/transactions/coordinator"),
+    },
     // The example's saga: what it decides, its service carries out.
     Pure { folder: "examples/saga/src/order/saga", also: &[], but: None },
 ];

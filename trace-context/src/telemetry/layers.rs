@@ -46,7 +46,8 @@ pub(super) fn parsed(filter: &str) -> Result<EnvFilter, String> {
     if let Some(word) = filter.split(',').map(str::trim).filter(is_word).find(is_no_level) {
         return Err(format!("{word} is no level; use error, warn, info, debug, trace or off, or target=level,…"));
     }
-    EnvFilter::try_new(filter).map_err(|error| format!("{error}; use info, or target=level,…"))
+    EnvFilter::try_new(super::loggers::resolve_aliases(filter))
+        .map_err(|error| format!("{error}; use info, or target=level,…"))
 }
 
 /// Log lines on standard error, what puts another filter in place, and a warning if the filter cannot be read: then

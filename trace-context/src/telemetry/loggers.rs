@@ -59,6 +59,32 @@ const KNOWN: [&str; 33] = [
     "pillion_trace_context",
 ];
 
+/// Logger names that are not module paths, each with a module that it stands for.
+const ALIASES: [(&str, &str); 22] = [
+    ("pillion_broker::broker", "pillion_broker::state"),
+    ("pillion_broker::catalogue", "pillion_broker::metadata::catalogue"),
+    ("pillion_broker::checkpoints", "pillion_broker::metadata::checkpoints"),
+    ("pillion_broker::data_directory", "pillion_broker::storage::data_directory"),
+    ("pillion_broker::descriptors", "pillion_broker::server::descriptors"),
+    ("pillion_broker::disk", "pillion_broker::storage::disk"),
+    ("pillion_broker::dispatch", "pillion_broker::api::dispatch"),
+    ("pillion_broker::groups", "pillion_broker::coordinator::groups"),
+    ("pillion_broker::handlers", "pillion_broker::api::handlers"),
+    ("pillion_broker::hosting", "pillion_broker::coordinator::runtime"),
+    ("pillion_broker::internal_topics", "pillion_broker::state::internal_topics"),
+    ("pillion_broker::kafka_directory", "pillion_broker::server::kafka_directory"),
+    ("pillion_broker::leftovers", "pillion_broker::server::leftovers"),
+    ("pillion_broker::log", "pillion_broker::storage::log"),
+    ("pillion_broker::maintenance", "pillion_broker::server::maintenance"),
+    ("pillion_broker::network", "pillion_broker::api::connection"),
+    ("pillion_broker::network", "pillion_broker::api::network"),
+    ("pillion_broker::network::connection", "pillion_broker::api::connection"),
+    ("pillion_broker::opening", "pillion_broker::server::opening"),
+    ("pillion_broker::start", "pillion_broker::server::start"),
+    ("pillion_broker::sync", "pillion_broker::partition::sync"),
+    ("pillion_broker::transactions", "pillion_broker::coordinator::transactions"),
+];
+
 /// The process's levels.
 static LEVELS: Mutex<Levels> = Mutex::new(Levels::new());
 
@@ -125,6 +151,21 @@ pub(super) fn begin(filter: &str) {
     filter.clone_into(&mut LEVELS.lock().base);
 }
 
+/// Replaces each directive about an alias by directives about the modules that it stands for.
+pub(super) fn resolve_aliases(filter: &str) -> String {
+    filter.split(',').flat_map(resolve).collect::<Vec<_>>().join(",")
+}
+
+/// `text` with its leading logger name replaced by each module that the name stands for.
+fn resolve(text: &str) -> Vec<String> {
+    let replaced = |(alias, module): &(&str, &str)| {
+        let rest = text.trim_start().strip_prefix(alias)?;
+        (rest.is_empty() || rest.starts_with([':', '=', '['])).then(|| format!("{module}{rest}"))
+    };
+    let resolved: Vec<_> = ALIASES.iter().filter_map(replaced).collect();
+    if resolved.is_empty() { vec![text.to_owned()] } else { resolved }
+}
+
 /// A filter and what lies over it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Levels {
@@ -168,8 +209,11 @@ impl Levels {
         names.extend(said.keys().cloned().chain([ROOT.to_owned()]));
         let root = said.remove(ROOT).unwrap_or(UNSAID);
         let in_force = |name: &str| {
-            let above = said.iter().filter(|(other, _)| name.starts_with(other.as_str()));
-            above.max_by_key(|(other, _)| other.len()).map_or(root, |(_, level)| *level)
+            let module = resolve(name).swap_remove(0);
+            let modules =
+                said.iter().flat_map(|(other, level)| resolve(other).into_iter().map(|other| (other, *level)));
+            let above = modules.filter(|(other, _)| module.starts_with(other));
+            above.max_by_key(|(other, _)| other.len()).map_or(root, |(_, level)| level)
         };
         let levels: BTreeMap<String, LevelFilter> =
             names.into_iter().map(|name| (name.clone(), in_force(&name))).collect();

@@ -1,5 +1,5 @@
 use super::*;
-use crate::topic_config::TopicConfig;
+use crate::config::topic::TopicConfig;
 
 const EVERY: Scope = Scope::EveryBroker;
 const THIS: Scope = Scope::ThisBroker;

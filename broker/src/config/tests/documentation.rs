@@ -18,7 +18,7 @@ fn code(text: &str) -> String {
 /// A topic's settings, as rows of a table.
 fn topic_rows() -> Vec<String> {
     let defaults = configured(&[]).topic_defaults();
-    let row = |key: &crate::topic_config::TopicConfigKey| {
+    let row = |key: &crate::config::topic::TopicConfigKey| {
         let broker: Vec<_> = key.broker_keys.iter().map(|key| code(key)).collect();
         let (name, broker, default) = (code(key.name), broker.join(", "), code(&(key.show)(&defaults)));
         format!("| {name} | {broker} | {default} | {} |", key.documentation)

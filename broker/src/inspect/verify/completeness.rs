@@ -10,11 +10,11 @@ use super::super::segment::content_limits;
 use super::super::{InspectError, Piece, Record, Segment, entries, file_name, small_file};
 use super::data_directory::DataDirectory;
 use super::{Report, partition_directory};
-use crate::catalogue::{self, TopicRecord};
-use crate::data_directory::{META, meta_damage, meta_value, unknown_format};
-use crate::kafka_directory::METADATA_DIRECTORY;
-use crate::leftovers::partition_of;
-use crate::log::format::names::{self, Kind, Suffix};
+use crate::metadata::catalogue::{self, TopicRecord};
+use crate::server::kafka_directory::METADATA_DIRECTORY;
+use crate::storage::data_directory::{META, meta_damage, meta_value, unknown_format};
+use crate::storage::log::format::names::{self, Kind, Suffix};
+use crate::storage::names::partition_of;
 
 const RESTORE: &str = "copy the data directory again, or restore this part of it from a backup";
 

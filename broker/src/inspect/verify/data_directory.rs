@@ -6,7 +6,7 @@ use std::path::Path;
 use super::super::finding::{Findings, REBUILT};
 use super::super::{InspectError, entries, file_name, small_file};
 use super::{Report, completeness, partition_directory};
-use crate::log::format::{offset_checkpoint, partition_metadata};
+use crate::storage::log::format::{offset_checkpoint, partition_metadata};
 
 type Offsets = HashMap<(String, i32), i64>;
 

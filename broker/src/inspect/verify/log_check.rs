@@ -11,8 +11,8 @@ use super::Report;
 use super::data_directory::{DataDirectory, Known};
 use super::segment_files::SegmentFiles;
 use super::transactions::OpenTransactions;
-use crate::error_codes::in_words;
-use crate::log::format::leader_epoch_checkpoint;
+use crate::storage::in_words;
+use crate::storage::log::format::leader_epoch_checkpoint;
 
 pub(super) const RESTORE: &str = "set the partition's files aside and restore them from a backup or a replica";
 const CUT: &str = "nothing: the next start cuts the log here; nothing behind it was ever confirmed as durable";

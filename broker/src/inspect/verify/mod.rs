@@ -24,7 +24,7 @@ use serde::Serialize;
 
 use super::finding::Findings;
 use super::{FileKind, Finding, InspectError, dump, file_name};
-use crate::log::format::names::{self, Kind, SegmentFile, Suffix};
+use crate::storage::log::format::names::{self, Kind, SegmentFile, Suffix};
 use data_directory::DataDirectory;
 use log_check::LogCheck;
 

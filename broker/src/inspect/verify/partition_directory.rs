@@ -7,8 +7,8 @@ use super::super::finding::{Findings, REBUILT};
 use super::super::{FileKind, InspectError, entries, file_name, small_file};
 use super::data_directory::DataDirectory;
 use super::{LogCheck, Report, dump_findings};
-use crate::log::format::names::{self, Kind, SegmentFile, Suffix};
-use crate::log::format::producer_snapshot;
+use crate::storage::log::format::names::{self, Kind, SegmentFile, Suffix};
+use crate::storage::log::format::producer_snapshot;
 
 /// Whether the directory holds a partition's files.
 pub(super) fn is_one(directory: &Path) -> bool {
@@ -82,7 +82,7 @@ fn beside(file: SegmentFile, path: &Path, segments: &BTreeSet<i64>, report: &mut
 /// A start cannot open a log whose list of replaced segments is unreadable.
 fn swap_list(path: &Path, report: &mut Report) -> Result<(), InspectError> {
     let mut findings = Findings::of(path);
-    if let Err(error) = crate::log::format::swap_list::decode(&small_file::read_text(path)?) {
+    if let Err(error) = crate::storage::log::format::swap_list::decode(&small_file::read_text(path)?) {
         findings.damage(None, error.to_string(), super::log_check::RESTORE);
     }
     report.add(findings);

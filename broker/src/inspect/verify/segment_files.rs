@@ -8,7 +8,7 @@ use super::super::index::{Entries, aborted_transactions, offset_entries, time_en
 use super::super::{InspectError, Segment};
 use super::index_check::{OffsetIndexCheck, TimeIndexCheck};
 use super::transactions::TransactionIndexCheck;
-use crate::log::format::names;
+use crate::storage::log::format::names;
 
 /// The files of one segment while it is read.
 pub(super) struct SegmentFiles {

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use super::super::finding::{Findings, RECOVERED};
 use super::super::index::Entries;
 use super::super::{Batch, ControlMarker, Record};
-use crate::log::format::transaction_index::AbortedTransaction;
+use crate::storage::log::format::transaction_index::AbortedTransaction;
 
 /// Open transactions, over all segments of a log.
 #[derive(Debug, Default)]

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use super::reserve::{Claim, Reserve};
-use crate::catalogue::is_internal;
-use crate::disk::{Disk, DiskFile, Entry, MappedFile, Space};
-use crate::leftovers::partition_of;
+use crate::storage::disk::{Disk, DiskFile, Entry, MappedFile, Space};
+use crate::storage::names::is_internal;
+use crate::storage::names::partition_of;
 
 /// A disk whose writes go through a [`Reserve`].
 pub(crate) struct GuardedDisk(pub(crate) Arc<Reserve>);

@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 
-use crate::checkpoints::RECOVERY_POINTS;
-use crate::disk::{Disk, DiskFile, is_out_of_space};
-use crate::maintenance::Signal;
+use crate::partition::Signal;
+use crate::storage::disk::{Disk, DiskFile, is_out_of_space};
+use crate::storage::names::RECOVERY_POINTS;
 
 const RESERVE: &str = ".reserve";
 const PROBE: &str = ".probe";
@@ -94,7 +94,7 @@ impl Reserve {
     pub(super) fn record(&self, error: &io::Error) {
         use io::ErrorKind::{AlreadyExists, DirectoryNotEmpty, NotFound};
         if matches!(error.kind(), NotFound | AlreadyExists | DirectoryNotEmpty)
-            || crate::disk::is_out_of_descriptors(error)
+            || crate::storage::disk::is_out_of_descriptors(error)
         {
             return;
         }

@@ -3,7 +3,7 @@
 use super::*;
 use crate::clock::now_ms;
 use crate::config::BrokerConfig;
-use crate::log::SequenceError;
+use crate::storage::log::SequenceError;
 
 /// The limits of the smallest budget.
 const PRODUCERS_MAX: i64 = 1_310;

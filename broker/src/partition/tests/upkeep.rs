@@ -4,9 +4,9 @@ use std::sync::atomic::AtomicBool;
 use std::thread;
 
 use super::*;
-use crate::disk::HeldSyncs;
-use crate::log::LogError;
-use crate::log::compaction::CompactionError;
+use crate::storage::disk::HeldSyncs;
+use crate::storage::log::LogError;
+use crate::storage::log::compaction::CompactionError;
 
 const NOW_MS: i64 = 1_000_000;
 

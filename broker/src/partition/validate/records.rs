@@ -10,7 +10,7 @@ use pillion_wire::records::{
 
 use super::{Admission, Rejection};
 use crate::config::MemoryBudget;
-use crate::decompression::{DecompressionPool, Reservation};
+use crate::storage::decompression::{DecompressionPool, Reservation};
 
 /// Records at fault that an answer names at most: a small request may hold millions.
 pub(super) const RECORDS_NAMED_MAX: usize = 1_000;

@@ -3,7 +3,7 @@ use std::time::Instant;
 use pillion_wire::records::{BatchBuilder, BatchProducer, Record, read_batch};
 
 use super::*;
-use crate::decompression::{DecompressionPool, WAIT_MAX};
+use crate::storage::decompression::{DecompressionPool, WAIT_MAX};
 
 const NOW: i64 = 1_700_000_000_000;
 const CODECS: [Compression; 5] =

@@ -83,8 +83,9 @@ fn changed_loggers_are_bounded() {
 #[test]
 fn each_module_listed_is_there() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    for name in KNOWN.iter().filter(|name| name.starts_with("pillion")) {
-        let (crate_name, module) = name.split_once("::").unwrap_or((name, "lib"));
+    for name in KNOWN.into_iter().chain(ALIASES.map(|(alias, _)| alias)).flat_map(resolve) {
+        let (crate_name, module) = name.split_once("::").unwrap_or((&name, "lib"));
+        let module = &module.replace("::", "/");
         let folder = match crate_name {
             "pillion" => "pillion".to_owned(),
             other => other.trim_start_matches("pillion_").replace('_', "-"),
@@ -97,4 +98,14 @@ fn each_module_listed_is_there() {
             || (module == "lib" && source.join("main.rs").exists());
         assert!(is_there, "{name} in {}", source.display());
     }
+}
+
+#[test]
+fn an_alias_sets_the_level_of_its_modules() {
+    assert_eq!(
+        resolve_aliases("info,pillion_broker::network=debug,pillion_broker::log::recovery,pillion_broker::logs=off"),
+        "info,pillion_broker::api::connection=debug,pillion_broker::api::network=debug,\
+         pillion_broker::storage::log::recovery,pillion_broker::logs=off"
+    );
+    assert_eq!(level_of(&levels("info,pillion_broker::storage=debug"), "pillion_broker::log"), LevelFilter::DEBUG);
 }

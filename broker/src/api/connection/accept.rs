@@ -1,0 +1,147 @@
+//! Accepts connections, up to `max.connections` and `max.connections.per.ip`.
+
+use std::collections::HashMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::net::{TcpListener, TcpStream};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::Connection;
+use crate::api::dispatch::RequestResources;
+use crate::api::network::listener::{BoundListener, Listener};
+use crate::state::BrokerState;
+
+/// How long to wait when the process has no descriptor left for a new connection.
+const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Accepts connections on all `listeners` until `stop`. Each connection is a task of `connections`.
+pub(crate) fn serve(
+    listeners: Vec<BoundListener>,
+    broker: &Arc<BrokerState>,
+    resources: &Arc<RequestResources>,
+    connections: &TaskTracker,
+    stop: &CancellationToken,
+) {
+    let limits = Arc::new(ConnectionLimits::default());
+    for BoundListener { listener, sockets } in listeners {
+        for socket in sockets {
+            let accept = Accept {
+                broker: Arc::clone(broker),
+                resources: Arc::clone(resources),
+                listener: Arc::clone(&listener),
+                limits: Arc::clone(&limits),
+                connections: connections.clone(),
+                stop: stop.clone(),
+            };
+            connections.spawn(accept.run(socket));
+        }
+    }
+}
+
+struct Accept {
+    broker: Arc<BrokerState>,
+    resources: Arc<RequestResources>,
+    listener: Arc<Listener>,
+    limits: Arc<ConnectionLimits>,
+    connections: TaskTracker,
+    stop: CancellationToken,
+}
+
+impl Accept {
+    async fn run(self, socket: TcpListener) {
+        loop {
+            let accepted = tokio::select! {
+                accepted = socket.accept() => accepted,
+                () = self.stop.cancelled() => return,
+            };
+            match accepted {
+                Ok((stream, peer)) => self.admit(stream, peer),
+                Err(error) => {
+                    tracing::warn!(%error, "cannot accept a connection");
+                    tokio::time::sleep(ACCEPT_PAUSE).await;
+                }
+            }
+        }
+    }
+
+    fn admit(&self, stream: TcpStream, peer: SocketAddr) {
+        let settings = self.broker.settings.in_force();
+        let config = settings.config();
+        let maxima = (self.broker.limits.connections(&settings), config.connections_per_address_max);
+        let Some(place) = ConnectionLimits::admit(&self.limits, peer.ip(), maxima) else {
+            self.broker.metrics.connections_refused.add(1);
+            if self.resources.accounts.connection_refusals.is_due() {
+                let derived = if maxima.0 < config.connections_max { ", derived from memory.budget.bytes" } else { "" };
+                tracing::warn!(
+                    %peer,
+                    "refusing a connection: max.connections or max.connections.per.ip is reached (max.connections is {}{derived})",
+                    maxima.0
+                );
+            }
+            return;
+        };
+        // Answers are small and waited for.
+        if let Err(error) = stream.set_nodelay(true) {
+            tracing::debug!(%peer, %error, "connection was gone at once");
+            return;
+        }
+        let connection = Connection::new(
+            Arc::clone(&self.broker),
+            Arc::clone(&self.resources),
+            Arc::clone(&self.listener),
+            stream,
+            peer,
+        );
+        let (stop, metrics) = (self.stop.clone(), Arc::clone(&self.broker.metrics));
+        metrics.connections_opened.add(1);
+        self.connections.spawn(async move {
+            connection.run(stop).await;
+            metrics.connections_closed.add(1);
+            drop(place);
+        });
+    }
+}
+
+/// Counts connections, in all and by address.
+#[derive(Default)]
+struct ConnectionLimits {
+    counts: Mutex<(usize, HashMap<IpAddr, usize>)>,
+}
+
+/// A connection's place among those allowed; given back when dropped.
+struct Place {
+    limits: Arc<ConnectionLimits>,
+    address: IpAddr,
+}
+
+impl ConnectionLimits {
+    /// A place for a connection from an address, unless there are as many as there may be: in all, and from there.
+    fn admit(this: &Arc<Self>, address: IpAddr, (connections_max, per_address_max): (usize, usize)) -> Option<Place> {
+        let mut counts = this.counts.lock();
+        let (all, by_address) = &mut *counts;
+        let of_address = by_address.get(&address).copied().unwrap_or(0);
+        if *all >= connections_max || of_address >= per_address_max {
+            return None;
+        }
+        *all += 1;
+        by_address.insert(address, of_address + 1);
+        Some(Place { limits: Arc::clone(this), address })
+    }
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        let mut counts = self.limits.counts.lock();
+        counts.0 -= 1;
+        if let Some(count) = counts.1.get_mut(&self.address) {
+            *count -= 1;
+            if *count == 0 {
+                counts.1.remove(&self.address);
+            }
+        }
+    }
+}

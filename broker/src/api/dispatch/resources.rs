@@ -1,0 +1,25 @@
+//! The state that requests share across connections.
+
+use crate::api::handlers::fetch::FetchState;
+use crate::api::network::{RequestAccounts, RequestMemory};
+use crate::state::BrokerState;
+
+/// Fetch sessions, and the accounts that bound the memory of requests and responses.
+pub(crate) struct RequestResources {
+    /// Fetch sessions, and the limit on concurrent disk reads.
+    pub(crate) fetches: FetchState,
+    /// The memory of large frames that are being received or handled.
+    pub(crate) memory: RequestMemory,
+    /// The memory of decoded requests, responses and read buffers.
+    pub(crate) accounts: RequestAccounts,
+}
+
+impl RequestResources {
+    pub(crate) fn new(broker: &BrokerState) -> Self {
+        Self {
+            fetches: FetchState::new(&broker.config, &broker.limits),
+            memory: RequestMemory::within(&broker.limits),
+            accounts: RequestAccounts::new(broker.limits.requests.as_ref()),
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! Fetch (1), versions 4 to 18: batches below the high watermark, as they lie in the log.
+//!
+//! A request stands for itself, or says what has changed since its session's last (KIP-227, `session.rs`). What it
+//! asks for is searched for in memory (`search.rs`); too little is waited for (`pending.rs`), what is not in memory is
+//! brought there by a blocking thread (`cold.rs`). Small answers are read and sent in one call, larger ones by
+//! sendfile. A client that believes in an older leader epoch is told the one in force, from version 16 on (KIP-951).
+//! Left out: what only replicas ask for.
+
+mod answer;
+mod cold;
+mod context;
+mod pending;
+mod search;
+mod session;
+mod sessions;
+mod wanted;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use pillion_wire::messages::FetchRequest;
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+
+pub(crate) use context::FetchState;
+
+use crate::api::dispatch::{Call, Flow, Parked};
+use crate::partition::Isolation;
+use answer::Origin;
+use context::Asked;
+use pending::{PendingFetch, Waiting};
+use search::Search;
+
+/// The memory of a fetch that has not been answered, and of each of its partitions.
+const FETCH_BYTES: usize = 768;
+const PARTITION_BYTES: usize = 224;
+/// A fetch of up to this many bytes can always wait for records.
+const SMALL_FETCH_BYTES: usize = 4 << 10;
+/// The longest pause after a fetch that had no memory to wait. It keeps its consumer from fetching in a tight loop.
+const PAUSE_MAX: Duration = Duration::from_millis(100);
+
+/// Answers at once, or when there is enough to answer.
+pub(crate) fn handle(mut call: Call, mut request: FetchRequest) -> Flow {
+    let asked = call.resources.fetches.begin(call.session.id, call.version(), &mut request);
+    let Asked { wanted, first, context } = match asked {
+        Ok(asked) => asked,
+        Err(code) => return call.answer(&answer::refusal(code)),
+    };
+    let bytes = |asked: i32| usize::try_from(asked).unwrap_or(0);
+    let bytes_max = bytes(request.max_bytes).min(call.broker.config.fetch_bytes_max);
+    let isolation = Isolation::from_level(request.isolation_level);
+    let memory = FETCH_BYTES + wanted.len() * PARTITION_BYTES;
+    let accounts = &call.resources.accounts;
+    call.responder.hold(accounts.pending.charge(memory));
+    let may_park = memory <= SMALL_FETCH_BYTES || accounts.parked.has_room(memory, 100);
+    let search = Search::new(&call.broker, (wanted, first), bytes_max, isolation);
+    let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
+    let fetch = Arc::new(PendingFetch {
+        // Nobody waits for what cannot be sent, nor for time that there is none of.
+        bytes_min: if wait.is_zero() { 0 } else { bytes(request.min_bytes).min(bytes_max) },
+        deadline: Instant::now() + wait,
+        origin: Arc::new(Origin {
+            broker: call.broker,
+            resources: call.resources,
+            context,
+            listener: call.session.listener,
+        }),
+        runtime: Handle::current(),
+        is_done: Arc::default(),
+        waiting: Mutex::new(Some(Waiting { search, responder: call.responder })),
+    });
+    if fetch.try_answer() {
+        Flow::Done
+    } else if !may_park {
+        fetch.origin.resources.fetches.warn_of_unparked();
+        fetch.expire();
+        Flow::Pause(wait.min(PAUSE_MAX))
+    } else if fetch.watch(memory) {
+        Flow::Done
+    } else {
+        Flow::Parked(fetch)
+    }
+}

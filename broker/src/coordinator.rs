@@ -1,0 +1,5 @@
+//! The group and transaction coordinators: pure state machines, and the runtime that stores their records.
+
+pub(crate) mod groups;
+pub(crate) mod runtime;
+pub(crate) mod transactions;

@@ -1,0 +1,65 @@
+//! Transactions that are open in a partition and unknown to the coordinator (KIP-664 calls them hanging), aborted at a start.
+//!
+//! No marker would ever come, and readers of committed records would stand before them for good. With synced logs there are
+//! none (invariant 14); a power cut under `log.durability=async` leaves them, and Kafka's directory may bring some along.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::TransactionCoordinator;
+use crate::coordinator::transactions::event::ProducerIdentity;
+use crate::metadata::catalogue::Topics;
+use crate::partition::Partition;
+
+/// A transaction that a partition has records of, and no marker.
+struct Open {
+    partition: Arc<Partition>,
+    producer: ProducerIdentity,
+    first_offset: i64,
+}
+
+impl Open {
+    /// Those of all partitions.
+    fn all(topics: &Topics) -> Vec<Open> {
+        let topics = topics.snapshot().sorted();
+        topics.iter().flat_map(|topic| &topic.partitions).flat_map(Open::of).collect()
+    }
+
+    fn of(partition: &Arc<Partition>) -> impl Iterator<Item = Open> {
+        partition.producers().into_iter().filter(|entry| entry.current_transaction_first_offset >= 0).map(|entry| {
+            Open {
+                partition: Arc::clone(partition),
+                producer: ProducerIdentity { id: entry.producer_id, epoch: entry.producer_epoch },
+                first_offset: entry.current_transaction_first_offset,
+            }
+        })
+    }
+}
+
+impl TransactionCoordinator {
+    /// Aborts what no shard knows; nothing while a shard does not serve, for it may be that one's.
+    pub(super) fn abort_hanging(&self) {
+        // Before the shards are asked: they know of a transaction before a partition does.
+        let open = Open::all(&self.writer.topics);
+        let mut known = BTreeMap::new();
+        for shard in self.shards() {
+            if shard.ask(|core, _| known.extend(core.awaiting_markers())).is_err() {
+                return;
+            }
+        }
+        for one in open {
+            let (topic, partition) = (one.partition.topic(), one.partition.index());
+            // The marker of an earlier transaction would be turned away for its epoch.
+            let epoch = known.get(&(one.producer.id, (Arc::clone(topic), partition)));
+            let is_known = epoch.is_some_and(|epoch| *epoch >= one.producer.epoch);
+            // Looked at behind the shards: one that they have ended meanwhile has its marker by now.
+            if !is_known && Open::of(&one.partition).any(|now| now.first_offset == one.first_offset) {
+                let Open { producer, first_offset, .. } = one;
+                tracing::warn!(%topic, partition, producer_id = producer.id, first_offset, "aborting a transaction that the coordinator does not know");
+                if let Err(error) = self.writer.abort_unknown(&one.partition, producer) {
+                    tracing::warn!(%topic, partition, %error, "it stays open until the next start");
+                }
+            }
+        }
+    }
+}

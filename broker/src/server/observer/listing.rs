@@ -1,0 +1,47 @@
+//! Lists topics and groups one at a time, for callers that cannot hold a snapshot of all of them.
+
+use std::ops::ControlFlow;
+
+use super::{BrokerObserver, group_snapshot, sorted_groups, topic_snapshot};
+use crate::metrics::{GroupSnapshot, TopicSnapshot};
+
+impl BrokerObserver {
+    /// A snapshot of one topic; `None` if it does not exist or the broker has stopped.
+    #[must_use]
+    pub fn topic(&self, name: &str) -> Option<TopicSnapshot> {
+        self.state.upgrade()?.topics.by_name(name).map(|topic| topic_snapshot(&topic))
+    }
+
+    /// Visits the topics that `is_wanted` accepts in the order of their names, without the first `skip`, until `visit`
+    /// breaks. Returns the number of wanted topics, or `None` once the broker has stopped. It may block.
+    pub fn visit_topics(
+        &self,
+        is_wanted: &dyn Fn(&str) -> bool,
+        skip: usize,
+        visit: &mut dyn FnMut(TopicSnapshot) -> ControlFlow<()>,
+    ) -> Option<usize> {
+        let mut topics = self.state.upgrade()?.topics.snapshot().sorted();
+        topics.retain(|topic| is_wanted(&topic.name));
+        let _ = topics.iter().skip(skip).try_for_each(|topic| visit(topic_snapshot(topic)));
+        Some(topics.len())
+    }
+
+    /// Visits groups as [`BrokerObserver::visit_topics`] visits topics. Each comes with its first `topics_of_group`
+    /// topics and its protocol type.
+    pub fn visit_groups(
+        &self,
+        is_wanted: &dyn Fn(&str) -> bool,
+        skip: usize,
+        topics_of_group: usize,
+        visit: &mut dyn FnMut(GroupSnapshot, &str) -> ControlFlow<()>,
+    ) -> Option<usize> {
+        let state = self.state.upgrade()?;
+        let (mut groups, topics) = (sorted_groups(&state), state.topics.snapshot());
+        groups.retain(|(_, group)| is_wanted(&group.group_id));
+        let _ = groups.iter().skip(skip).try_for_each(|(shard, group)| {
+            let seen = group_snapshot(shard, group, &topics, topics_of_group);
+            seen.map_or(ControlFlow::Continue(()), |seen| visit(seen, &group.protocol_type))
+        });
+        Some(groups.len())
+    }
+}

@@ -1,0 +1,47 @@
+//! Which old segments go: by age and by size, as Kafka decides it. The active one goes like any other.
+
+use std::time::UNIX_EPOCH;
+
+use super::Log;
+use super::segment::Segment;
+use crate::storage::disk::FileKind;
+
+impl Log {
+    /// Where the log should start by `retention.ms` and `retention.bytes`; its start when nothing is to go. Only
+    /// segments wholly below `high_watermark` go.
+    pub(crate) fn retained_from(&self, high_watermark: i64, now_ms: i64) -> i64 {
+        if !self.config.delete {
+            return self.log_start_offset;
+        }
+        let mut start = self.log_start_offset;
+        let mut excess = match u64::try_from(self.config.retention_bytes) {
+            Ok(kept) => self.size().saturating_sub(kept),
+            Err(_) => 0,
+        };
+        for (place, segment) in self.segments.iter().enumerate() {
+            let next = self.segments.get(place + 1).map_or(self.next_offset, |next| next.base_offset);
+            // A segment without timestamps never keeps a later one from expiring.
+            let is_ageless = segment.max_timestamp < 0;
+            let is_old = |written_ms: i64| now_ms.saturating_sub(written_ms) > self.config.retention_ms;
+            let expired = self.config.retention_ms >= 0 && self.last_written_ms(segment).is_some_and(is_old);
+            let surplus = excess > 0 && excess >= segment.size;
+            if next > high_watermark || !(expired || surplus || is_ageless) {
+                break;
+            }
+            excess = excess.saturating_sub(segment.size);
+            if expired || surplus {
+                start = start.max(next);
+            }
+        }
+        start
+    }
+
+    /// A segment's largest timestamp or, as in Kafka, its file's modification time if its batches have none.
+    fn last_written_ms(&self, segment: &Segment) -> Option<i64> {
+        if segment.max_timestamp >= 0 {
+            return Some(segment.max_timestamp);
+        }
+        let modified = self.files.disk().modified(&self.files.path(segment.base_offset, FileKind::Log)).ok()??;
+        i64::try_from(modified.duration_since(UNIX_EPOCH).ok()?.as_millis()).ok()
+    }
+}
