@@ -177,7 +177,7 @@ impl Partition {
     /// Forgets idle producers without an open transaction.
     pub(crate) fn evict_idle_producers(&self, now_ms: i64) {
         let mut state = self.state.lock();
-        state.log.evict_producers(now_ms.saturating_sub(PRODUCER_IDLE_MS));
+        state.log.producers_mut().evict(now_ms.saturating_sub(PRODUCER_IDLE_MS));
         self.shared.memory.recharge(&mut state);
     }
 
@@ -188,9 +188,9 @@ impl Partition {
         memory.recharge(&mut state);
         // Recovery knows only the records' timestamps, which may be old although their producer is about to retry.
         if memory.has_too_many_producers() {
-            state.log.evict_producers(now_ms.saturating_sub(PRODUCER_IDLE_MS));
+            state.log.producers_mut().evict(now_ms.saturating_sub(PRODUCER_IDLE_MS));
         }
-        state.log.touch_producers(now_ms);
+        state.log.producers_mut().touch_all(now_ms);
         if is_synced_later && memory.has_too_many_index_entries() {
             // The entries stay buffered if this fails.
             let _ = state.log.flush_indexes_unsynced();

@@ -268,7 +268,7 @@ impl State {
             return Ready::default();
         }
         self.high_watermark = to;
-        self.log.high_watermark_moved(to.offset);
+        self.log.producers_mut().high_watermark_moved(to.offset);
         self.waiters.up_to(to.offset)
     }
 
@@ -283,7 +283,7 @@ impl State {
 
     fn last_stable_offset(&self) -> i64 {
         let high_watermark = self.high_watermark.offset;
-        self.log.first_unstable_offset().map_or(high_watermark, |unstable| unstable.min(high_watermark))
+        self.log.producers().first_unstable_offset().map_or(high_watermark, |unstable| unstable.min(high_watermark))
     }
 
     /// Notes down that a sync failed, for the next start: the page cache is no evidence of what is on disk.

@@ -29,10 +29,10 @@ impl Partition {
     }
 
     /// The bytes that answer a fetch at `offset`: below the high watermark or the last stable offset, as
-    /// [`crate::storage::log::Log::read`]. From the disk it waits without holding the partition.
+    /// [`crate::storage::log::Segments::read`]. From the disk it waits without holding the partition.
     ///
     /// # Errors
-    /// As [`crate::storage::log::Log::read`].
+    /// As [`crate::storage::log::Segments::read`].
     pub(crate) fn read(
         &self,
         offset: i64,
@@ -44,12 +44,12 @@ impl Partition {
             return self.read_waiting(offset, bytes_max, isolation);
         }
         let state = self.readable()?;
-        state.log.check_range(offset)?;
+        state.log.segments().check_range(offset)?;
         let end = match state.unstable_from(isolation) {
-            Some(unstable) => state.log.position_of(unstable, from)?,
+            Some(unstable) => state.log.segments().position_of(unstable, from)?,
             None => state.high_watermark,
         };
-        let located = state.log.locate(offset, end, bytes_max, from)?;
+        let located = state.log.segments().locate(offset, end, bytes_max, from)?;
         drop(state);
         located.map(|located| located.check(from)).transpose()
     }
@@ -59,8 +59,9 @@ impl Partition {
         loop {
             let look = |state: &State| {
                 let unstable = state.unstable_from(isolation);
-                let unstable = unstable.map(|unstable| Ok((unstable, state.log.view(unstable)?))).transpose()?;
-                Ok((state.log.view(at)?, (state.high_watermark, unstable)))
+                let unstable =
+                    unstable.map(|unstable| Ok((unstable, state.log.segments().view(unstable)?))).transpose()?;
+                Ok((state.log.segments().view(at)?, (state.high_watermark, unstable)))
             };
             let find = |view: &LogView, (end, unstable): &(LogPosition, Option<(i64, LogView)>)| {
                 let end = match unstable {
@@ -88,7 +89,7 @@ impl Partition {
         loop {
             let (view, with) = take(&*self.readable()?)?;
             let found = find(&view, &with);
-            let is_current = view.is_current(&self.state.lock().log);
+            let is_current = view.is_current(self.state.lock().log.segments());
             let is_missing = found.as_ref().is_err_and(LogError::is_missing_file);
             if is_current && !is_missing || attempts == ATTEMPTS_MAX {
                 return found;
@@ -112,17 +113,17 @@ impl Partition {
             true => view.aborted(from, view.offset_behind(from, bytes, end)?),
             false => Ok(Vec::new()),
         };
-        self.look(|state| Ok((state.log.view_aborted(from), ())), find)
+        self.look(|state| Ok((state.log.segments().view_aborted(from), ())), find)
     }
 
     /// Whether [`Partition::aborted_transactions`] from `from` on would look into any file.
     pub(crate) fn tells_of_aborted(&self, from: i64) -> bool {
-        self.state.lock().log.tells_of_aborted(from)
+        self.state.lock().log.segments().tells_of_aborted(from)
     }
 
     /// Whether `offset` is in a segment that nothing is appended to any more. A read of it ends with that segment.
     pub(crate) fn is_in_closed_segment(&self, offset: i64) -> bool {
-        self.state.lock().log.is_in_closed_segment(offset)
+        self.state.lock().log.segments().is_in_closed_segment(offset)
     }
 
     /// Epoch of the last batch; −1 when the partition is empty.
@@ -151,7 +152,7 @@ impl Partition {
     ) -> Result<Option<TimestampedOffset>, LogError> {
         let take = |state: &State| {
             let end = state.unstable_from(isolation).unwrap_or(state.high_watermark.offset);
-            Ok((state.log.view_timestamp(timestamp), (state.log.log_start_offset(), end)))
+            Ok((state.log.segments().view_timestamp(timestamp), (state.log.log_start_offset(), end)))
         };
         let pool = &self.shared.decompression;
         self.look(take, |view, (start, end)| view.first_at_or_after_within(pool, timestamp, *start, *end))
@@ -162,7 +163,7 @@ impl Partition {
     /// # Errors
     /// As [`Partition::first_at_or_after`].
     pub(crate) fn with_max_timestamp(&self, isolation: Isolation) -> Result<Option<TimestampedOffset>, LogError> {
-        let largest = self.readable()?.log.max_timestamp();
+        let largest = self.readable()?.log.segments().max_timestamp();
         // Under load it is always among the records that wait for their sync.
         let (tell, told) = std::sync::mpsc::channel();
         self.when_durable(self.offsets().log_end_offset, Box::new(move |synced| drop(tell.send(synced))));

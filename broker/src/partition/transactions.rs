@@ -74,7 +74,7 @@ impl Partition {
             Ok(appended) => {
                 state.markers += 1;
                 if is_untracked {
-                    state.log.forget_producer(producer_id);
+                    state.log.producers_mut().forget(producer_id);
                 }
                 self.appended(state, batch.len() as u64, 1, now_ms, Hurry::Now);
                 Ok(appended.next_offset)
@@ -95,7 +95,7 @@ impl Partition {
     pub(crate) fn show_committed(&self, marker_offset: i64) {
         let mut state = self.state.lock();
         let (stable, high_watermark) = (state.last_stable_offset(), state.high_watermark.offset);
-        state.log.settle_commit(marker_offset);
+        state.log.producers_mut().settle_commit(marker_offset);
         if state.last_stable_offset() > stable {
             let ready = state.waiters.up_to(high_watermark);
             drop(state);

@@ -97,7 +97,7 @@ impl Partition {
     pub(crate) fn expire(&self, now_ms: i64, expiration_ms: i64) {
         let due = {
             let mut state = self.state.lock();
-            state.log.expire_producers(now_ms, expiration_ms);
+            state.log.producers_mut().expire(now_ms, expiration_ms);
             state.log.age_appends();
             self.shared.memory.recharge(&mut state);
             state.log.take_due(now_ms)
@@ -138,7 +138,7 @@ impl Partition {
         if state.closed.is_some() {
             return false;
         }
-        let start = state.log.retained_from(state.high_watermark.offset, now_ms);
+        let start = state.log.segments().retained_from(state.log.config(), state.high_watermark.offset, now_ms);
         state.log.advance_log_start(start);
         state.log.has_segments_below_start()
     }

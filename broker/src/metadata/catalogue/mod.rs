@@ -283,7 +283,7 @@ fn apply(entries: &mut BTreeMap<String, Bytes>, key: String, value: Option<Bytes
 fn replay(log: &Log) -> Result<BTreeMap<String, Bytes>, CatalogueError> {
     let mut entries = BTreeMap::new();
     let mut offset = log.log_start_offset();
-    while let Some(slice) = log.read(offset, log.end(), 1, ReadFrom::Disk)? {
+    while let Some(slice) = log.segments().read(offset, log.end(), 1, ReadFrom::Disk)? {
         let mut batch = vec![0; slice.length];
         let read = slice.file.read_at(slice.position, &mut batch);
         read.map_err(|source| LogError::Io { path: DIRECTORY.into(), source })?;

@@ -3,8 +3,8 @@
 use pillion_wire::records::{BatchHeader, EndTransactionMarker, STAMPED_BYTES};
 
 use super::dirty::FileName;
-use super::segment::Segment;
-use super::{Log, LogError};
+use super::producers::CompletedTransaction;
+use super::{AbortedTransaction, Log, LogError};
 use crate::storage::disk::FileKind;
 
 /// Where a batch went.
@@ -32,7 +32,7 @@ impl Log {
         let header = self.write(batch, header, leader_epoch, now_ms)?;
         self.producers.note(&header);
         self.producers.touch(header.producer_id, now_ms);
-        Ok(Appended { base_offset: header.base_offset, next_offset: self.next_offset })
+        Ok(Appended { base_offset: header.base_offset, next_offset: self.next_offset() })
     }
 
     /// Appends a control batch that ends a transaction.
@@ -51,7 +51,18 @@ impl Log {
         if let Some(completed) = self.producers.note_marker(&header, marker) {
             self.note_completed(&completed).map_err(|source| self.failed(source))?;
         }
-        Ok(Appended { base_offset: header.base_offset, next_offset: self.next_offset })
+        Ok(Appended { base_offset: header.base_offset, next_offset: self.next_offset() })
+    }
+
+    /// Adds a transaction whose marker is in the log to the transaction index, if it was aborted.
+    pub(super) fn note_completed(&mut self, completed: &CompletedTransaction) -> std::io::Result<()> {
+        let CompletedTransaction { producer_id, first_offset, last_offset, aborted: true } = *completed else {
+            return Ok(());
+        };
+        // During recovery the log continues after the marker, so its end offset is of no use here.
+        let last_stable_offset = self.producers.last_stable_offset_after(completed, last_offset + 1);
+        let entry = AbortedTransaction { producer_id, first_offset, last_offset, last_stable_offset };
+        self.segments.add_aborted(entry, &mut self.dirty)
     }
 
     /// Bytes that can be appended before a file has to be grown ahead, or a full one closed.
@@ -69,26 +80,26 @@ impl Log {
         leader_epoch: i32,
         now_ms: i64,
     ) -> Result<BatchHeader, LogError> {
-        let base_offset = self.next_offset;
+        let base_offset = self.next_offset();
         let front = header.stamp(base_offset, leader_epoch);
         (header.base_offset, header.leader_epoch) = (base_offset, leader_epoch);
         self.make_writable(&header, now_ms)?;
         let files = self.files.clone();
         let failed = |source| LogError::Io { path: files.directory().to_owned(), source };
-        let Some(segment) = self.segments.last_mut() else { return Err(failed(std::io::ErrorKind::NotFound.into())) };
+        let Some(segment) = self.segments.active_mut() else { return Err(failed(std::io::ErrorKind::NotFound.into())) };
         let file = segment.file(&files).map_err(failed)?;
         let rest = &batch[STAMPED_BYTES..];
         segment.recent_from = segment.recent_from.min(segment.size);
         let should_flush = segment.append(&*file, &header, &front, rest, &self.config).map_err(failed)?;
         let segment_base = segment.base_offset;
-        self.mark_dirty(FileName::Segment(segment_base, FileKind::Log), file, false);
+        self.dirty.mark(FileName::Segment(segment_base, FileKind::Log), file, false);
         if should_flush {
             // The indexes can be made again from the log: that they cannot be written is not this batch's fault.
             let _ = self.flush_indexes();
         }
         self.epochs.note(leader_epoch, base_offset);
-        self.next_offset = header.next_offset();
-        self.bytes_unchecked += header.size() as u64;
+        self.segments.advance_end(header.next_offset());
+        self.recovery_point.add_bytes(header.size() as u64);
         Ok(header)
     }
 
@@ -117,29 +128,25 @@ impl Log {
     pub(crate) fn roll(&mut self, now_ms: i64) -> Result<(), LogError> {
         let files = self.files.clone();
         let failed = |source| LogError::Io { path: files.directory().to_owned(), source };
-        let Some(segment) = self.segments.last_mut() else { return Ok(()) };
+        let Some(segment) = self.segments.active_mut() else { return Ok(()) };
         let base = segment.base_offset;
         segment.complete(&files).map_err(failed)?;
         for kind in [FileKind::Log, FileKind::OffsetIndex, FileKind::TimeIndex] {
             let file = files.open_existing(base, kind).map_err(failed)?;
-            self.mark_dirty(FileName::Segment(base, kind), file, kind != FileKind::Log);
+            self.dirty.mark(FileName::Segment(base, kind), file, kind != FileKind::Log);
         }
         self.write_snapshot().map_err(failed)?;
         self.begin_segment(now_ms)?;
-        if let [.., sealed, _] = &mut self.segments[..] {
-            sealed.mark_sealed();
-        }
         // Once all that is synced, a start need not look behind the roll.
-        self.recovery_point_pending = Some(self.next_offset);
-        self.bytes_unchecked = 0;
+        self.recovery_point.prepare(self.next_offset());
         Ok(())
     }
 
     fn begin_segment(&mut self, now_ms: i64) -> Result<(), LogError> {
-        let base = self.next_offset;
+        let base = self.next_offset();
         let file = self.files.open(base, FileKind::Log).map_err(|source| self.failed(source))?;
-        self.mark_dirty(FileName::Segment(base, FileKind::Log), file, true);
-        self.segments.push(Segment::empty(base, now_ms));
+        self.dirty.mark(FileName::Segment(base, FileKind::Log), file, true);
+        self.segments.push_empty(now_ms);
         Ok(())
     }
 
@@ -148,7 +155,7 @@ impl Log {
     /// # Errors
     /// The disk's error.
     pub(crate) fn flush_indexes_unsynced(&mut self) -> std::io::Result<()> {
-        let Some(segment) = self.segments.last_mut() else { return Ok(()) };
+        let Some(segment) = self.segments.active_mut() else { return Ok(()) };
         segment.times.flush(&self.files, segment.base_offset)?;
         segment.offsets.flush(&self.files, segment.base_offset).map(|_| ())
     }
@@ -159,7 +166,7 @@ impl Log {
     /// The disk's error.
     pub(crate) fn flush_indexes(&mut self) -> std::io::Result<()> {
         let files = self.files.clone();
-        let Some(segment) = self.segments.last_mut() else { return Ok(()) };
+        let Some(segment) = self.segments.active_mut() else { return Ok(()) };
         let base = segment.base_offset;
         let (is_new_index, is_new_times) = segment.indexes_are_new();
         // What one of them wrote needs a sync, whatever becomes of the other.
@@ -170,7 +177,7 @@ impl Log {
         {
             if matches!(written, Ok(true)) {
                 let file = files.open_existing(base, kind)?;
-                self.mark_dirty(FileName::Segment(base, kind), file, is_new);
+                self.dirty.mark(FileName::Segment(base, kind), file, is_new);
             }
         }
         offsets.and(times).map(|_| ())

@@ -1,10 +1,10 @@
-//! Writing down what a start would otherwise have to find out by reading: index entries, producers, leader epochs.
+//! Making a log durable: syncs, and the index entries, producers and leader epochs that move its recovery point.
 
 use std::io::{self, IoSlice};
 
-use super::dirty::FileName;
-use super::format::{leader_epoch_checkpoint, names, partition_metadata, producer_snapshot};
-use super::{Log, LogError};
+use super::dirty::{Dirty, FileName};
+use super::format::{leader_epoch_checkpoint, partition_metadata};
+use super::{Log, LogError, RecoveryPoint};
 use crate::storage::disk::{Disk, FileKind};
 
 /// The file with leader epochs.
@@ -13,9 +13,42 @@ pub(super) const LEADER_EPOCHS: &str = "leader-epoch-checkpoint";
 const PARTITION_METADATA: &str = "partition.metadata";
 
 impl Log {
+    /// The work that makes all appends so far durable. The caller syncs it without holding the log, then calls
+    /// [`Log::synced`].
+    pub(crate) fn dirty(&self) -> Dirty {
+        self.dirty.to_sync(self.recovery_point.pending(), self.next_offset())
+    }
+
+    /// Records that the result of [`Log::dirty`] was synced.
+    pub(crate) fn synced(&mut self, covered: &Dirty) {
+        self.dirty.synced(covered);
+        self.producers.durable_end_moved(covered.end);
+        if let Some(offset) = covered.recovery_point.filter(|offset| self.epochs.is_saved_up_to(*offset)) {
+            self.recovery_point.confirm(offset);
+        }
+    }
+
+    /// Syncs everything; for logs whose owner may block.
+    pub(crate) fn sync(&mut self) -> Result<(), LogError> {
+        let dirty = self.dirty();
+        dirty.sync(self.files.disk()).map_err(|source| self.failed(source))?;
+        self.synced(&dirty);
+        Ok(())
+    }
+
+    /// Whether a sync is all that the recovery point waits for.
+    pub(crate) fn awaits_sync(&self) -> bool {
+        self.recovery_point.pending().is_some_and(|pending| self.epochs.is_saved_up_to(pending))
+    }
+
+    /// Whether a closed segment waits for a sync; its files are open until then.
+    pub(crate) fn has_unsynced_roll(&self) -> bool {
+        self.dirty.has_segment_before(self.segments.last().map_or(0, |active| active.base_offset))
+    }
+
     /// Bytes that a start would have to look at.
     pub(crate) fn bytes_unchecked(&self) -> u64 {
-        self.bytes_unchecked
+        self.recovery_point.bytes_since()
     }
 
     /// Writes index entries and producers, so that the recovery point moves to the log's end with the next sync.
@@ -28,14 +61,13 @@ impl Log {
         }
         self.flush_indexes().map_err(|source| self.failed(source))?;
         self.write_snapshot().map_err(|source| self.failed(source))?;
-        self.recovery_point_pending = Some(self.next_offset);
-        self.bytes_unchecked = 0;
+        self.recovery_point.prepare(self.next_offset());
         Ok(())
     }
 
     /// Whether the recovery point would move if leader epochs were written down.
     pub(crate) fn waits_for_epochs(&self) -> bool {
-        self.recovery_point_pending.is_some_and(|pending| !self.epochs.is_saved_up_to(pending))
+        self.recovery_point.pending().is_some_and(|pending| !self.epochs.is_saved_up_to(pending))
     }
 
     /// The leader epochs to write down, when some are not; the caller replaces the file without holding the log, then
@@ -74,7 +106,7 @@ impl Log {
 
     /// Whether a start would not find everything written down.
     pub(crate) fn is_unsaved(&self) -> bool {
-        let is_saved = self.recovery_point == self.next_offset && self.dirty.is_empty() && self.is_trimmed();
+        let is_saved = self.recovery_point.synced() == self.next_offset() && self.dirty.is_empty() && self.is_trimmed();
         !self.segments.is_empty() && (!is_saved || self.epochs.unsaved().is_some())
     }
 
@@ -90,12 +122,12 @@ impl Log {
         }
         let files = self.files.clone();
         let failed = |source| LogError::Io { path: files.directory().to_owned(), source };
-        if let Some(segment) = self.segments.last_mut() {
+        if let Some(segment) = self.segments.active_mut() {
             let base = segment.base_offset;
             segment.complete(&files).map_err(failed)?;
             for kind in [FileKind::Log, FileKind::OffsetIndex, FileKind::TimeIndex] {
                 let file = files.open_existing(base, kind).map_err(failed)?;
-                self.mark_dirty(FileName::Segment(base, kind), file, true);
+                self.dirty.mark(FileName::Segment(base, kind), file, true);
             }
         }
         self.write_snapshot().map_err(failed)?;
@@ -104,8 +136,7 @@ impl Log {
             saved.map_err(failed)?;
             self.epochs_saved(&unsaved);
         }
-        self.recovery_point_pending = Some(self.next_offset);
-        self.bytes_unchecked = 0;
+        self.recovery_point.prepare(self.next_offset());
         Ok(true)
     }
 
@@ -121,21 +152,14 @@ impl Log {
             unsaved.save_unsynced(self.files.disk())?;
             self.epochs_saved(&unsaved);
         }
-        self.recovery_point = self.next_offset;
-        self.bytes_unchecked = 0;
+        self.recovery_point = RecoveryPoint::recovered(self.next_offset(), self.recovery_point.checkpointed(), 0);
         Ok(())
     }
 
     /// Closes what is open of a log whose files are about to go. Views of it hold no longer: another log may have its
     /// directory next.
     pub(crate) fn forget_files(&mut self) {
-        self.generation += 1;
-        // Forgetting all of a log looks at every open file, which is too much for each of many small partitions.
-        match &self.segments[..] {
-            [] => {}
-            [only] => self.files.forget(only.base_offset),
-            _ => self.files.forget_all(),
-        }
+        self.segments.close_files();
     }
 
     /// Writes the topic's id into the partition's directory, for Kafka's tools and for a way back to Kafka; the
@@ -161,44 +185,10 @@ impl Log {
         self.segments.last().is_none_or(|segment| segment.grown == segment.size)
     }
 
-    /// Writes what is known of producers as of the log's end. It is checked when it is read, so it need not be synced
-    /// before anything depends on it. Older ones go once the recovery point that the next start will be given is behind
-    /// them, but for those that begin a segment.
+    /// Writes a snapshot of the producers as of the log's end.
     pub(super) fn write_snapshot(&mut self) -> io::Result<()> {
-        let offset = self.next_offset;
-        if self.snapshot_offset == offset {
-            return Ok(());
-        }
-        let path = self.files.path_of(&names::snapshot_file(offset));
-        let file = self.files.disk().open(&path)?;
-        let content = producer_snapshot::encode(&self.producers.snapshot());
-        file.truncate(0)?;
-        file.write_at(0, &mut [IoSlice::new(&content)])?;
-        self.mark_dirty(FileName::Snapshot(offset), file, true);
-        let previous = std::mem::replace(&mut self.snapshot_offset, offset);
-        if previous >= 0 {
-            self.superseded_snapshots.push(previous);
-        }
-        while let Some(place) = self.superseded_snapshots.iter().position(|old| *old < self.recovery_point_written) {
-            self.remove_snapshot(self.superseded_snapshots[place])?;
-            self.superseded_snapshots.swap_remove(place);
-        }
-        Ok(())
-    }
-
-    /// Removes those of `snapshots` that a start has no use for.
-    pub(super) fn remove_other_snapshots(&self, snapshots: &[i64]) -> io::Result<()> {
-        let others = snapshots.iter().filter(|offset| **offset != self.snapshot_offset);
-        others.copied().try_for_each(|offset| self.remove_snapshot(offset))
-    }
-
-    /// Removes a snapshot, unless it begins a segment.
-    fn remove_snapshot(&self, offset: i64) -> io::Result<()> {
-        let place = self.segments.binary_search_by_key(&offset, |segment| segment.base_offset);
-        if offset < 0 || place.is_ok() {
-            return Ok(());
-        }
-        self.files.disk().remove(&self.files.path_of(&names::snapshot_file(offset)))
+        let checkpointed = self.recovery_point.checkpointed();
+        self.snapshots.write(&self.files, &self.segments, &self.producers, &mut self.dirty, checkpointed)
     }
 }
 

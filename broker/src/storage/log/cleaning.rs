@@ -61,7 +61,7 @@ impl Log {
     /// file is cleaned: a start must find no gaps where it does not trust, and of producers only the last batches of
     /// all stay, which a crash may take; what the next start knows of them is in a snapshot at or before that point.
     pub(crate) fn begin_round(&self, high_watermark: i64, now_ms: i64) -> Option<Round> {
-        let cleanable = self.cleanable(high_watermark.min(self.recovery_point_written), now_ms)?;
+        let cleanable = self.cleanable(high_watermark.min(self.recovery_point.checkpointed()), now_ms)?;
         let count = self.segments.partition_point(|segment| segment.base_offset < cleanable.bound);
         let producers = self.producers.snapshot().into_iter().map(|entry| {
             let last_data_offset = Some(entry.last_offset).filter(|offset| *offset >= 0);
@@ -75,9 +75,9 @@ impl Log {
             facts: self.segment_facts()[..count].to_vec(),
             cleanable,
             last_records: producers.collect(),
-            log_start_offset: self.log_start_offset,
+            log_start_offset: self.log_start_offset(),
             now_ms,
-            tombstones_held_from: self.tombstones_held_from(),
+            tombstones_held_from: self.compaction.tombstones_held_from(self.log_start_offset()),
             pool: DecompressionPool::default(),
         })
     }
@@ -85,29 +85,23 @@ impl Log {
     /// Compaction is about to leave offsets out for the first time, perhaps. Where the checkpoint files say so before it
     /// does, a start knows that a hole is not damage, whatever the policy is by then.
     pub(crate) fn expect_cleaning(&mut self) {
-        self.cleaned_to.get_or_insert(self.log_start_offset);
+        self.cleaned_to(self.compaction.cleaned_to().unwrap_or(self.log_start_offset()));
     }
 
     /// Everything below `offset` was cleaned.
     pub(crate) fn cleaned_to(&mut self, offset: i64) {
-        self.cleaned_to = Some(offset);
+        self.compaction.set_cleaned_to(Some(offset));
     }
 
     /// Records that `round` kept batches below `until` whole. Until they are deleted, tombstones from the round's first
     /// dirty offset on stay, and so does the checkpoint. Call it before [`Log::cleaned_to`].
     pub(crate) fn hold_tombstones(&mut self, round: &Round, until: i64) {
-        let from = self.tombstones_held_from().unwrap_or(round.cleanable.first_dirty_offset);
-        let until = self.tombstone_hold.as_ref().map_or(until, |hold| hold.end.max(until));
-        self.tombstone_hold = Some(from..until);
-    }
-
-    fn tombstones_held_from(&self) -> Option<i64> {
-        self.tombstone_hold.as_ref().filter(|hold| hold.end > self.log_start_offset).map(|hold| hold.start)
+        self.compaction.hold_tombstones(round.cleanable.first_dirty_offset..until, self.log_start_offset());
     }
 
     /// The offset from which a restart continues cleaning, for the checkpoint file.
     pub(crate) fn cleaning_checkpoint(&self) -> Option<i64> {
-        self.tombstones_held_from().or(self.cleaned_to)
+        self.compaction.checkpoint(self.log_start_offset())
     }
 
     fn segment_facts(&self) -> Vec<SegmentFacts> {
@@ -125,15 +119,15 @@ impl Log {
     }
 
     fn log_facts<'a>(&self, segments: &'a [SegmentFacts], high_watermark: i64) -> LogFacts<'a> {
-        let high_watermark = high_watermark.min(self.recovery_point);
+        let high_watermark = high_watermark.min(self.recovery_point.synced());
         LogFacts {
             segments,
-            log_start_offset: self.log_start_offset,
-            log_end_offset: self.next_offset,
+            log_start_offset: self.log_start_offset(),
+            log_end_offset: self.next_offset(),
             high_watermark,
             // Of a transaction whose marker a crash may take nobody can say what becomes of its records.
             last_stable_offset: self.producers.first_undurable_offset().unwrap_or(high_watermark),
-            cleaned_to: self.cleaned_to,
+            cleaned_to: self.compaction.cleaned_to(),
         }
     }
 }

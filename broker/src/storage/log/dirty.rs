@@ -4,12 +4,11 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::{Log, LogError};
-use crate::storage::disk::{Disk, DiskFile, is_out_of_descriptors};
+use crate::storage::disk::{Disk, DiskFile, FileKind, is_out_of_descriptors};
 
 /// A file to sync, and whether its name must be made durable too.
 #[derive(Clone)]
-pub(crate) struct DirtyFile {
+struct DirtyFile {
     /// What it is: the same file may be open twice.
     name: FileName,
     file: Arc<dyn DiskFile>,
@@ -21,9 +20,9 @@ pub(crate) struct DirtyFile {
 
 /// A file of the partition, without its path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum FileName {
+pub(crate) enum FileName {
     /// A file of the segment with this base offset.
-    Segment(i64, crate::storage::disk::FileKind),
+    Segment(i64, FileKind),
     /// The producer snapshot of this offset.
     Snapshot(i64),
 }
@@ -32,9 +31,10 @@ pub(super) enum FileName {
 #[derive(Clone)]
 pub(crate) struct Dirty {
     files: Vec<DirtyFile>,
-    recovery_point: Option<i64>,
+    /// The recovery point that holds after the sync.
+    pub(super) recovery_point: Option<i64>,
     /// Where the log ended.
-    end: i64,
+    pub(super) end: i64,
 }
 
 impl Dirty {
@@ -66,75 +66,72 @@ impl Dirty {
     }
 }
 
-impl Log {
-    /// What a sync must cover before what was appended so far is durable. A caller syncs it without holding the log,
-    /// then calls [`Log::synced`].
-    pub(crate) fn dirty(&self) -> Dirty {
-        Dirty { files: self.dirty.clone(), recovery_point: self.recovery_point_pending, end: self.next_offset }
+/// The files of a log with changes that no sync has covered, oldest first.
+///
+/// Invariant: a file stays here, and so stays open, until a sync that began after its last change has succeeded.
+/// Closing it earlier could lose its write error.
+pub(crate) struct DirtyFiles {
+    directory: Arc<Path>,
+    files: Vec<DirtyFile>,
+}
+
+impl DirtyFiles {
+    pub(super) fn new(directory: Arc<Path>) -> Self {
+        Self { directory, files: Vec::new() }
     }
 
-    /// Takes note of a sync: files that have not changed since [`Log::dirty`] gave them out are clean.
-    pub(crate) fn synced(&mut self, covered: &Dirty) {
-        let version =
-            |dirty: &DirtyFile| covered.files.iter().find(|file| file.name == dirty.name).map(|file| file.changes);
-        self.dirty.retain_mut(|dirty| {
-            let covered = version(dirty);
-            if covered.is_some() {
-                dirty.directory = None;
-            }
-            covered != Some(dirty.changes)
-        });
-        if self.dirty.is_empty() {
-            self.dirty = Vec::new();
-        }
-        self.producers.durable_end_moved(covered.end);
-        if let Some(recovery_point) = covered.recovery_point
-            && self.epochs.is_saved_up_to(recovery_point)
-        {
-            self.recovery_point = self.recovery_point.max(recovery_point);
-            self.recovery_point_pending = self.recovery_point_pending.filter(|pending| *pending > recovery_point);
-        }
+    pub(super) fn len(&self) -> usize {
+        self.files.len()
     }
 
-    /// Whether a sync is all that the recovery point waits for.
-    pub(crate) fn awaits_sync(&self) -> bool {
-        self.recovery_point_pending.is_some_and(|pending| self.epochs.is_saved_up_to(pending))
+    pub(super) fn is_empty(&self) -> bool {
+        self.files.is_empty()
     }
 
-    /// Whether a closed segment waits for a sync; its files are open until then.
-    pub(crate) fn has_unsynced_roll(&self) -> bool {
-        let active = self.segments.last().map_or(0, |segment| segment.base_offset);
-        self.dirty.iter().any(|dirty| matches!(dirty.name, FileName::Segment(base, _) if base < active))
-    }
-
-    /// Syncs everything; for logs whose owner may block.
-    pub(crate) fn sync(&mut self) -> Result<(), LogError> {
-        let dirty = self.dirty();
-        dirty.sync(self.files.disk()).map_err(|source| self.failed(source))?;
-        self.synced(&dirty);
-        Ok(())
-    }
-
-    /// Notes that a file has changed since the last sync.
-    pub(super) fn mark_dirty(&mut self, name: FileName, file: Arc<dyn DiskFile>, is_new: bool) {
-        match self.dirty.iter_mut().find(|dirty| dirty.name == name) {
+    /// Records a change to a file. `is_new` means that its name is not durable either.
+    pub(super) fn mark(&mut self, name: FileName, file: Arc<dyn DiskFile>, is_new: bool) {
+        match self.files.iter_mut().find(|dirty| dirty.name == name) {
             Some(dirty) => dirty.changes += 1,
             None => {
-                let directory = is_new.then(|| self.files.shared_directory());
-                self.dirty.push(DirtyFile { name, file, directory, changes: 1 });
+                let directory = is_new.then(|| Arc::clone(&self.directory));
+                self.files.push(DirtyFile { name, file, directory, changes: 1 });
             }
         }
     }
 
-    /// Whether the name of the segment that begins at `base` waits for a sync.
-    pub(super) fn has_unsynced_name(&self, base: i64) -> bool {
-        let name = FileName::Segment(base, crate::storage::disk::FileKind::Log);
-        self.dirty.iter().any(|dirty| dirty.name == name && dirty.directory.is_some())
+    /// The work of the next sync, for a log that ends at `end`.
+    pub(super) fn to_sync(&self, recovery_point: Option<i64>, end: i64) -> Dirty {
+        Dirty { files: self.files.clone(), recovery_point, end }
     }
 
-    /// Forgets what waits for a sync of a segment that is no longer the log's.
-    pub(super) fn forget_dirty(&mut self, segment: i64) {
-        self.dirty.retain(|dirty| match dirty.name {
+    /// Drops the files that have not changed since `covered` was taken.
+    pub(super) fn synced(&mut self, covered: &Dirty) {
+        self.files.retain_mut(|dirty| {
+            let changes = covered.files.iter().find(|file| file.name == dirty.name).map(|file| file.changes);
+            if changes.is_some() {
+                dirty.directory = None;
+            }
+            changes != Some(dirty.changes)
+        });
+        if self.files.is_empty() {
+            self.files = Vec::new();
+        }
+    }
+
+    /// Whether a file of a segment that begins before `base` is dirty.
+    pub(super) fn has_segment_before(&self, base: i64) -> bool {
+        self.files.iter().any(|dirty| matches!(dirty.name, FileName::Segment(other, _) if other < base))
+    }
+
+    /// Whether a crash could still lose the name of the segment that begins at `base`.
+    pub(super) fn has_unsynced_name(&self, base: i64) -> bool {
+        let name = FileName::Segment(base, FileKind::Log);
+        self.files.iter().any(|dirty| dirty.name == name && dirty.directory.is_some())
+    }
+
+    /// Drops the files of a segment that has left the log.
+    pub(super) fn forget(&mut self, segment: i64) {
+        self.files.retain(|dirty| match dirty.name {
             FileName::Segment(base, _) | FileName::Snapshot(base) => base != segment,
         });
     }

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use super::files::LogFiles;
 use super::format::offset_index::{self, OffsetIndexEntry};
 use super::format::time_index::{self, TimeIndexEntry};
-use super::read::ReadFrom;
+use super::segments::read::ReadFrom;
 use crate::storage::disk::{FileKind, MappedFile};
 
 /// Entries kept in memory before they are written; 4 KiB of an offset index.

@@ -12,9 +12,9 @@ use super::chain::Link;
 use super::files::LogFiles;
 use super::format::offset_index::OffsetIndexEntry;
 use super::format::time_index::TimeIndexEntry;
-use super::read::ReadFrom;
 use super::scan::has_valid_offsets;
 use super::segment::Segment;
+use super::segments::read::ReadFrom;
 use crate::storage::disk::{DiskFile, FileKind};
 
 impl Segment {

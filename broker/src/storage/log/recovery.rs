@@ -19,10 +19,10 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::{Log, LogConfig, LogError};
+use super::{Log, LogConfig, LogError, RecoveryPoint, Segments};
 use crate::storage::disk::{OpenFiles, is_out_of_space};
 use directory::Found;
-use load::Trust;
+use load::{SegmentLoader, Trust};
 
 /// In a partition's directory after a failed sync: the offset up to which the log was durable.
 const SYNC_FAILED: &str = "sync-failed";
@@ -72,13 +72,11 @@ impl Log {
         let failed = |source| LogError::Io { path: directory.to_owned(), source };
         let found = Found::list(&log.files, opening.log_start_offset).map_err(failed)?;
         let start = opening.log_start_offset.max(found.bases.first().copied().unwrap_or(0));
-        log.log_start_offset = start;
-        log.next_offset = found.bases.first().copied().unwrap_or(start);
-        log.cleaned_to = opening.cleaned_to;
-        log.recovery_point_written = opening.recovery_point;
+        let first_offset = found.bases.first().copied().unwrap_or(start);
+        log.compaction.set_cleaned_to(opening.cleaned_to);
         let durable_end = if found.sync_failed { log.sync_failed_at().map_err(failed)? } else { None };
         // What is deleted needs no recovery.
-        let below = opening.recovery_point.min(durable_end.unwrap_or(i64::MAX)).max(log.next_offset);
+        let below = opening.recovery_point.min(durable_end.unwrap_or(i64::MAX)).max(first_offset);
         let everything = opening.clean && durable_end.is_none();
         // Compaction keeps below the recovery point; Kafka's may be ahead of the file that says where that is.
         let compacted_below = if opening.is_known { below.max(opening.cleaned_to.unwrap_or(0)) } else { i64::MAX };
@@ -91,14 +89,16 @@ impl Log {
             has_aborted: found.has_aborted,
             quarantined: found.quarantined.clone(),
         };
-        log.load_segments(&found.bases, &trust, opening.now_ms).map_err(failed)?;
+        let loader = SegmentLoader::new(&log.files, &log.config, &mut log.epochs, &mut log.dirty, first_offset);
+        let loaded = loader.load(&found.bases, &trust, opening.now_ms).map_err(failed)?;
+        log.segments = Segments::new(log.files.clone(), loaded.segments, start, loaded.next_offset);
         let expected = if trust.everything { trust.below.max(start) } else { trust.below };
         // A clean stop writes down where the log ends.
-        let is_longer = everything && opening.recovery_point > 0 && log.next_offset > below;
-        if log.next_offset < expected || is_longer {
-            return Err(LogError::Shortened { path: directory.to_owned(), found: log.next_offset, expected });
+        let is_longer = everything && opening.recovery_point > 0 && log.next_offset() > below;
+        if log.next_offset() < expected || is_longer {
+            return Err(LogError::Shortened { path: directory.to_owned(), found: log.next_offset(), expected });
         }
-        if log.next_offset < start || start > 0 && log.segments.is_empty() {
+        if log.next_offset() < start || start > 0 && log.segments.is_empty() {
             log.begin_at(start, opening.now_ms)?;
         }
         log.replay(&found, &trust)?;
@@ -106,7 +106,8 @@ impl Log {
             // Only Kafka's tools read this file.
             unless_full(log.write_metadata()).map_err(failed)?;
         }
-        log.recovery_point = if trust.everything { log.next_offset } else { trust.below };
+        let synced = if trust.everything { log.next_offset() } else { trust.below };
+        log.recovery_point = RecoveryPoint::recovered(synced, opening.recovery_point, loaded.bytes_verified);
         if !trust.everything && !opening.is_known {
             // The next start is to know that again: offsets are missing up to anywhere.
             let checked_in = log.check_in();
@@ -123,13 +124,14 @@ impl Log {
     /// no sync had covered, and that a crash took.
     fn begin_at(&mut self, start: i64, now_ms: i64) -> Result<(), LogError> {
         tracing::warn!(
-            directory = %self.files.directory().display(), log_end_offset = self.next_offset, log_start_offset = start,
+            directory = %self.files.directory().display(), log_end_offset = self.next_offset(), log_start_offset = start,
             "the log ends before its start: it begins there anew"
         );
-        for segment in std::mem::take(&mut self.segments) {
-            self.rename_deleted(segment.base_offset, now_ms).map_err(|source| self.failed(source))?;
+        while let Some(base) = self.segments.first().map(|segment| segment.base_offset) {
+            self.rename_deleted(base, now_ms).map_err(|source| self.failed(source))?;
+            self.segments.remove_first(1);
         }
-        self.next_offset = start;
+        self.segments.advance_end(start);
         self.remove_due(i64::MAX).map_err(|source| self.failed(source))?;
         self.begin_first_segment(now_ms)
     }

@@ -13,7 +13,7 @@ use super::files::LogFiles;
 use super::format::offset_index::OffsetIndexEntry;
 use super::format::time_index::TimeIndexEntry;
 use super::index_file::IndexFile;
-use super::read::ReadFrom;
+use super::segments::read::ReadFrom;
 use crate::storage::disk::{DiskFile, FileKind};
 
 /// The least a file is grown ahead; it doubles with the segment, so that ten thousand partitions with a record each do
@@ -32,7 +32,7 @@ fn growth(end: u64, batch_bytes: u64) -> u64 {
 
 /// A segment of a log.
 #[derive(Clone)]
-pub(super) struct Segment {
+pub(crate) struct Segment {
     pub(super) base_offset: i64,
     /// Bytes of whole batches; the file may be longer, with zeroes behind them.
     pub(super) size: u64,

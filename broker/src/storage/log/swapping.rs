@@ -40,9 +40,9 @@ impl Log {
     /// Keeps what a cleaned group replaces from being deleted until [`Log::finish_swap`]; false when some of it already
     /// was. The caller notes the group down ([`CleanedGroup::note_down`]) without holding the log.
     pub(crate) fn begin_swap(&mut self, group: &CleanedGroup) -> bool {
-        let is_whole = self.place_of(group).is_some();
+        let is_whole = self.segments.indexes_of(&group.replaced).is_some();
         if is_whole {
-            self.swapping = Some(group.range());
+            self.compaction.set_swapping(Some(group.range()));
         }
         is_whole
     }
@@ -53,25 +53,17 @@ impl Log {
     /// # Errors
     /// [`LogError::Io`]; the next start finishes what was begun.
     pub(crate) fn finish_swap(&mut self, group: &CleanedGroup, now_ms: i64) -> Result<(), LogError> {
-        let Some(first) = self.place_of(group) else { return Ok(()) };
+        let Some(indexes) = self.segments.indexes_of(&group.replaced) else { return Ok(()) };
         let base = group.replaced[0];
         for replaced in &group.replaced[1..] {
             self.rename_deleted(*replaced, now_ms).map_err(|source| self.failed(source))?;
         }
         take_place(&self.files, base, group.segment.aborted).map_err(|source| self.failed(source))?;
         self.files.forget(base);
-        self.forget_dirty(base);
-        self.segments.splice(first..first + group.replaced.len(), [group.segment.clone()]);
-        self.generation += 1;
-        self.swapping = None;
+        self.dirty.forget(base);
+        self.segments.replace(indexes, group.segment.clone());
+        self.compaction.set_swapping(None);
         Ok(())
-    }
-
-    /// Where the segments that a group was made from are, if all of them still are.
-    fn place_of(&self, group: &CleanedGroup) -> Option<usize> {
-        let first = self.segments.iter().position(|segment| segment.base_offset == group.replaced[0])?;
-        let bases = self.segments[first..].iter().map(|segment| segment.base_offset);
-        bases.take(group.replaced.len()).eq(group.replaced.iter().copied()).then_some(first)
     }
 }
 

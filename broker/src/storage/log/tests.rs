@@ -32,7 +32,10 @@ fn open_with(disk: &SimulatedDisk, clean: bool, recovery_point: i64, config: Log
 
 /// The first record of at least `timestamp` below `end_offset`.
 fn first_at_or_after(log: &Log, timestamp: i64, end_offset: i64) -> Option<TimestampedOffset> {
-    log.view_timestamp(timestamp).first_at_or_after(timestamp, log.log_start_offset(), end_offset).expect("reads")
+    log.segments()
+        .view_timestamp(timestamp)
+        .first_at_or_after(timestamp, log.log_start_offset(), end_offset)
+        .expect("reads")
 }
 
 fn batch(first_timestamp: i64, count: i64, producer: Option<BatchProducer>) -> (Bytes, BatchHeader) {
@@ -52,7 +55,7 @@ fn append(log: &mut Log, timestamp: i64, count: i64) -> Appended {
 }
 
 fn read(log: &Log, offset: i64, bytes_max: usize) -> Bytes {
-    let slice = log.read(offset, log.end(), bytes_max, ReadFrom::Disk).expect("reads").expect("has bytes");
+    let slice = log.segments().read(offset, log.end(), bytes_max, ReadFrom::Disk).expect("reads").expect("has bytes");
     let mut bytes = vec![0; slice.length];
     assert_eq!(slice.file.read_at(slice.position, &mut bytes).expect("reads"), slice.length);
     bytes.into()
@@ -69,9 +72,12 @@ fn a_read_gives_the_whole_batch_that_holds_the_offset() {
         let header = BatchHeader::verify(&read(&log, offset, 1)).expect("a whole batch");
         assert!((header.base_offset..=header.last_offset()).contains(&offset), "offset {offset}: {header:?}");
     }
-    assert!(log.read(120, log.end(), 100, ReadFrom::Disk).expect("in range").is_none());
+    assert!(log.segments().read(120, log.end(), 100, ReadFrom::Disk).expect("in range").is_none());
     for outside in [-1, 121] {
-        assert!(matches!(log.read(outside, log.end(), 100, ReadFrom::Disk), Err(LogError::OffsetOutOfRange { .. })));
+        assert!(matches!(
+            log.segments().read(outside, log.end(), 100, ReadFrom::Disk),
+            Err(LogError::OffsetOutOfRange { .. })
+        ));
     }
 }
 
@@ -81,9 +87,9 @@ fn a_read_never_passes_its_end() {
     append(&mut log, 0, 2);
     let end = log.end();
     append(&mut log, 0, 2);
-    let slice = log.read(0, end, 1 << 20, ReadFrom::Disk).expect("reads").expect("has bytes");
+    let slice = log.segments().read(0, end, 1 << 20, ReadFrom::Disk).expect("reads").expect("has bytes");
     assert_eq!(slice.length as u64, end.position);
-    assert!(log.read(2, end, 1 << 20, ReadFrom::Disk).expect("reads").is_none());
+    assert!(log.segments().read(2, end, 1 << 20, ReadFrom::Disk).expect("reads").is_none());
 }
 
 #[test]
@@ -185,7 +191,7 @@ fn timestamps_are_found_inside_a_batch() {
     assert_eq!(found(1205), Some(65));
     assert_eq!(found(2905), None);
     assert_eq!(first_at_or_after(&log, 1203, 63), None);
-    let largest = log.max_timestamp().expect("has one");
+    let largest = log.segments().max_timestamp().expect("has one");
     let last = first_at_or_after(&log, largest, log.next_offset()).expect("is there");
     assert_eq!((last.offset, last.timestamp), (149, 2904));
 }

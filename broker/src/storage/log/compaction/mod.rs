@@ -41,6 +41,7 @@ pub(crate) mod cleaner;
 pub(crate) mod filter;
 pub(crate) mod key_map;
 pub(crate) mod plan;
+pub(super) mod progress;
 pub(crate) mod transactions;
 
 use std::path::PathBuf;

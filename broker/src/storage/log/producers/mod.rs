@@ -65,7 +65,7 @@ impl ProducerStates {
 
     /// Records a data batch that stands in the log; its header has its final offsets. A transactional one opens a
     /// transaction at its first offset, unless its producer has one open.
-    pub(crate) fn note(&mut self, header: &BatchHeader) {
+    pub(super) fn note(&mut self, header: &BatchHeader) {
         if header.producer_id < 0 || header.is_control() {
             return;
         }
@@ -105,7 +105,7 @@ impl ProducerStates {
     /// epoch becomes the producer's: KIP-890 raises it there, and sequences then begin at 0 again.
     ///
     /// None when the producer had no open transaction here, so that the last stable offset does not depend on it.
-    pub(crate) fn note_marker(
+    pub(super) fn note_marker(
         &mut self,
         header: &BatchHeader,
         marker: &EndTransactionMarker,
@@ -127,7 +127,7 @@ impl ProducerStates {
 
     /// Records a marker of which compaction has left only the control batch's header, for the epoch in it: its transaction
     /// is gone from the log as a whole.
-    pub(crate) fn note_spent_marker(&mut self, header: &BatchHeader) {
+    pub(super) fn note_spent_marker(&mut self, header: &BatchHeader) {
         if header.producer_id >= 0 {
             producer_of(&mut self.known.get_or_insert_default().producers, header).note_spent_marker(header);
         }
@@ -160,7 +160,7 @@ impl ProducerStates {
     }
 
     /// What is below `durable_end` is on disk.
-    pub(crate) fn durable_end_moved(&mut self, durable_end: i64) {
+    pub(super) fn durable_end_moved(&mut self, durable_end: i64) {
         if let Some(known) = &mut self.known {
             known.transactions.durable_below(durable_end);
         }
@@ -183,7 +183,7 @@ impl ProducerStates {
     }
 
     /// What a snapshot file kept. Its transactions without a marker are open again; those with one are settled.
-    pub(crate) fn restore(entries: Vec<ProducerSnapshotEntry>) -> Self {
+    pub(super) fn restore(entries: Vec<ProducerSnapshotEntry>) -> Self {
         if entries.is_empty() {
             return Self::default();
         }
@@ -200,7 +200,7 @@ impl ProducerStates {
 
     /// Remembers a batch from before the snapshot that was restored, which keeps the last one only; called for batches
     /// in descending order, it brings back those a client may still have in flight.
-    pub(crate) fn recall(&mut self, header: &BatchHeader) {
+    pub(super) fn recall(&mut self, header: &BatchHeader) {
         let producers = self.known.as_mut().map(|known| &mut known.producers);
         if let Some(producer) = producers.and_then(|producers| producers.get_mut(&header.producer_id)) {
             producer.recall(header);
@@ -220,7 +220,7 @@ impl ProducerStates {
     }
 
     /// Records that a producer wrote at `now_ms` by the broker's clock, whatever its records' timestamps are.
-    pub(crate) fn touch(&mut self, producer_id: i64, now_ms: i64) {
+    pub(super) fn touch(&mut self, producer_id: i64, now_ms: i64) {
         if let Some(producer) = self.known.as_mut().and_then(|known| known.producers.get_mut(&producer_id)) {
             producer.touch(now_ms);
         }
@@ -274,7 +274,7 @@ impl ProducerStates {
 
     /// The log now starts at `log_start_offset`. Producers stay until they expire, though their batches are gone: a
     /// retry is told from a new batch all the same.
-    pub(crate) fn truncate(&mut self, log_start_offset: i64) {
+    pub(super) fn truncate(&mut self, log_start_offset: i64) {
         if let Some(known) = &mut self.known {
             known.transactions.truncate(log_start_offset);
         }

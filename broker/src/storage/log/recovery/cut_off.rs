@@ -6,8 +6,9 @@
 use std::io::{self, IoSlice};
 use std::sync::Arc;
 
-use super::super::Log;
+use super::super::files::LogFiles;
 use super::super::scan::BatchScanner;
+use super::damage::remove_old_quarantined;
 use crate::storage::disk::{DiskFile, FileKind};
 
 /// Bytes looked at, or copied, at once.
@@ -20,34 +21,32 @@ const LENGTH_ENDS: usize = 12;
 /// beginning of batch after batch.
 const CHECKSUMMED_MAX: u64 = 4;
 
-impl Log {
-    /// Copies the bytes of a segment from its first whole batch behind `from` on, of the offset `least` or a later one, to
-    /// `….log.quarantined`, durably; where there is no such batch nothing is done.
-    ///
-    /// # Errors
-    /// What the disk says: nothing may be cut off then.
-    pub(super) fn keep_cut_off(
-        &self,
-        file: &Arc<dyn DiskFile>,
-        from: u64,
-        length: u64,
-        least: i64,
-        quarantined: &[i64],
-    ) -> io::Result<()> {
-        let Some((position, base)) = first_whole_batch(file, from, length, least)? else { return Ok(()) };
-        let path = self.files.path(base, FileKind::Log).with_extension("log.quarantined");
-        tracing::warn!(
-            path = %path.display(), log_end_offset = least, first_offset = base,
-            "whole batches stand behind the log's end, behind a place that is torn or damaged: they are put aside there. A power cut leaves the like of what was never acknowledged; if there was none, the disk lost bytes: look at it, and at the records with pillion log dump, then remove the file"
-        );
-        self.remove_old_quarantined(quarantined)?;
-        let disk = self.files.disk();
-        let copy = disk.open(&path)?;
-        copy.truncate(0)?;
-        copy_to(&*copy, &**file, position, length)?;
-        copy.sync()?;
-        disk.sync_directory(self.files.directory())
-    }
+/// Copies the bytes of a segment from its first whole batch behind `from` on, of the offset `least` or a later one, to
+/// `….log.quarantined`, durably; where there is no such batch nothing is done.
+///
+/// # Errors
+/// What the disk says: nothing may be cut off then.
+pub(super) fn keep_cut_off(
+    files: &LogFiles,
+    file: &Arc<dyn DiskFile>,
+    from: u64,
+    length: u64,
+    least: i64,
+    quarantined: &[i64],
+) -> io::Result<()> {
+    let Some((position, base)) = first_whole_batch(file, from, length, least)? else { return Ok(()) };
+    let path = files.path(base, FileKind::Log).with_extension("log.quarantined");
+    tracing::warn!(
+        path = %path.display(), log_end_offset = least, first_offset = base,
+        "whole batches stand behind the log's end, behind a place that is torn or damaged: they are put aside there. A power cut leaves the like of what was never acknowledged; if there was none, the disk lost bytes: look at it, and at the records with pillion log dump, then remove the file"
+    );
+    remove_old_quarantined(files, quarantined)?;
+    let disk = files.disk();
+    let copy = disk.open(&path)?;
+    copy.truncate(0)?;
+    copy_to(&*copy, &**file, position, length)?;
+    copy.sync()?;
+    disk.sync_directory(files.directory())
 }
 
 /// Copies `file` from `from` to `length`.

@@ -4,7 +4,7 @@
 use std::io;
 use std::sync::Arc;
 
-use super::super::Log;
+use super::super::files::LogFiles;
 use super::super::format::names::{Kind, SegmentFile, Suffix};
 use super::super::scan::BatchScanner;
 use crate::storage::disk::{DiskFile, FileKind};
@@ -12,39 +12,37 @@ use crate::storage::disk::{DiskFile, FileKind};
 /// Files of earlier starts that are kept beside what this one puts aside: each power cut may leave one.
 const EARLIER_MAX: usize = 8;
 
-impl Log {
-    /// Puts segments aside that do not continue the log. Nothing in them was ever acknowledged, for the high
-    /// watermark passes a roll only once what precedes it is synced; unless the disk itself lost bytes, so they are kept
-    /// under another name, all of them; of those in `earlier`, which other starts put aside, the last few.
-    pub(super) fn quarantine(&mut self, bases: &[i64], earlier: &[i64]) -> io::Result<()> {
-        if bases.is_empty() {
-            return Ok(());
-        }
-        self.remove_old_quarantined(earlier)?;
-        for base in bases {
-            let path = self.files.path(*base, FileKind::Log);
-            tracing::error!(
-                path = %path.display(),
-                "segment behind the log's end put aside as .quarantined; look at the disk, then remove it"
-            );
-            self.files.disk().rename(&path, &path.with_extension("log.quarantined"))?;
-            for kind in [FileKind::OffsetIndex, FileKind::TimeIndex, FileKind::TransactionIndex] {
-                self.files.disk().remove(&self.files.path(*base, kind))?;
-            }
-            self.files.forget(*base);
-        }
-        // They must not be taken for the log's when what precedes them is gone.
-        self.files.disk().sync_directory(self.files.directory())
+/// Puts segments aside that do not continue the log. Nothing in them was ever acknowledged, for the high
+/// watermark passes a roll only once what precedes it is synced; unless the disk itself lost bytes, so they are kept
+/// under another name, all of them; of those in `earlier`, which other starts put aside, the last few.
+pub(super) fn quarantine(files: &LogFiles, bases: &[i64], earlier: &[i64]) -> io::Result<()> {
+    if bases.is_empty() {
+        return Ok(());
     }
+    remove_old_quarantined(files, earlier)?;
+    for base in bases {
+        let path = files.path(*base, FileKind::Log);
+        tracing::error!(
+            path = %path.display(),
+            "segment behind the log's end put aside as .quarantined; look at the disk, then remove it"
+        );
+        files.disk().rename(&path, &path.with_extension("log.quarantined"))?;
+        for kind in [FileKind::OffsetIndex, FileKind::TimeIndex, FileKind::TransactionIndex] {
+            files.disk().remove(&files.path(*base, kind))?;
+        }
+        files.forget(*base);
+    }
+    // They must not be taken for the log's when what precedes them is gone.
+    files.disk().sync_directory(files.directory())
+}
 
-    /// Removes what earlier starts put aside, but for the last few.
-    pub(super) fn remove_old_quarantined(&self, earlier: &[i64]) -> io::Result<()> {
-        let old = &earlier[..earlier.len().saturating_sub(EARLIER_MAX)];
-        old.iter().try_for_each(|base| {
-            let file = SegmentFile { base_offset: *base, kind: Kind::Log, suffix: Suffix::Quarantined };
-            self.files.disk().remove(&self.files.path_of(&file.name()))
-        })
-    }
+/// Removes what earlier starts put aside, but for the last few.
+pub(super) fn remove_old_quarantined(files: &LogFiles, earlier: &[i64]) -> io::Result<()> {
+    let old = &earlier[..earlier.len().saturating_sub(EARLIER_MAX)];
+    old.iter().try_for_each(|base| {
+        let file = SegmentFile { base_offset: *base, kind: Kind::Log, suffix: Suffix::Quarantined };
+        files.disk().remove(&files.path_of(&file.name()))
+    })
 }
 
 /// What the last batches of a segment say.

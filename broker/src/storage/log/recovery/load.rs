@@ -2,15 +2,18 @@
 
 use std::io;
 
-use super::super::Log;
-use super::super::dirty::FileName;
+use super::super::LogConfig;
+use super::super::dirty::{DirtyFiles, FileName};
+use super::super::epochs::LeaderEpochs;
+use super::super::files::LogFiles;
 use super::super::format::offset_index::OffsetIndexEntry;
 use super::super::format::time_index::TimeIndexEntry;
 use super::super::format::transaction_index;
 use super::super::index_file::IndexFile;
 use super::super::scan::BatchScanner;
 use super::super::segment::Segment;
-use super::damage::{damaged, end_of_batches, is_zero, missing};
+use super::cut_off::keep_cut_off;
+use super::damage::{damaged, end_of_batches, is_zero, missing, quarantine};
 use crate::storage::disk::FileKind;
 
 /// What of a log is believed.
@@ -31,8 +34,44 @@ pub(super) struct Trust {
     pub(super) quarantined: Vec<i64>,
 }
 
-impl Log {
-    pub(super) fn load_segments(&mut self, bases: &[i64], trust: &Trust, now_ms: i64) -> io::Result<()> {
+/// The segments found in a directory.
+pub(super) struct Loaded {
+    pub(super) segments: Vec<Segment>,
+    pub(super) next_offset: i64,
+    /// The bytes whose checksums had to be verified.
+    pub(super) bytes_verified: u64,
+}
+
+/// Loads a log's segments. Only here can the end of a log move back.
+pub(super) struct SegmentLoader<'a> {
+    files: &'a LogFiles,
+    config: &'a LogConfig,
+    epochs: &'a mut LeaderEpochs,
+    dirty: &'a mut DirtyFiles,
+    segments: Vec<Segment>,
+    next_offset: i64,
+    bytes_verified: u64,
+}
+
+impl<'a> SegmentLoader<'a> {
+    /// A loader for a log whose first segment begins at `first_offset`.
+    pub(super) fn new(
+        files: &'a LogFiles,
+        config: &'a LogConfig,
+        epochs: &'a mut LeaderEpochs,
+        dirty: &'a mut DirtyFiles,
+        first_offset: i64,
+    ) -> Self {
+        Self { files, config, epochs, dirty, segments: Vec::new(), next_offset: first_offset, bytes_verified: 0 }
+    }
+
+    /// Loads the segments with these base offsets, as far as they continue the log.
+    pub(super) fn load(mut self, bases: &[i64], trust: &Trust, now_ms: i64) -> io::Result<Loaded> {
+        self.load_segments(bases, trust, now_ms)?;
+        Ok(Loaded { segments: self.segments, next_offset: self.next_offset, bytes_verified: self.bytes_verified })
+    }
+
+    fn load_segments(&mut self, bases: &[i64], trust: &Trust, now_ms: i64) -> io::Result<()> {
         // Where empty segments begin behind a hole: how many precede them, and where those end.
         let mut hole = None;
         for (place, base) in bases.iter().copied().enumerate() {
@@ -51,7 +90,7 @@ impl Log {
                     if !goes_on || self.next_offset >= trust.end {
                         // What is missing below the recovery point is told of: nothing is touched then.
                         if self.next_offset >= trust.below {
-                            self.quarantine(&bases[place + 1..], &trust.quarantined)?;
+                            quarantine(self.files, &bases[place + 1..], &trust.quarantined)?;
                         }
                         break;
                     }
@@ -70,9 +109,9 @@ impl Log {
     /// Takes out the segments behind the first `count`: there is no batch in them, and they do not begin at `end`.
     fn drop_behind(&mut self, count: usize, end: i64, earlier: &[i64]) -> io::Result<()> {
         let bases: Vec<_> = self.segments.drain(count..).map(|segment| segment.base_offset).collect();
-        bases.iter().for_each(|base| self.forget_dirty(*base));
+        bases.iter().for_each(|base| self.dirty.forget(*base));
         self.next_offset = end;
-        self.quarantine(&bases, earlier)
+        quarantine(self.files, &bases, earlier)
     }
 
     /// Takes a segment in that was closed and synced: its file and its indexes are as they should be, or the indexes
@@ -81,8 +120,8 @@ impl Log {
         let length = self.files.length(base, FileKind::Log)?.unwrap_or(0);
         let mut segment = Segment::empty(base, now_ms);
         (segment.size, segment.grown) = (length, length);
-        let offsets = IndexFile::load(&self.files, base)?;
-        let times = IndexFile::<TimeIndexEntry>::load(&self.files, base)?;
+        let offsets = IndexFile::load(self.files, base)?;
+        let times = IndexFile::<TimeIndexEntry>::load(self.files, base)?;
         // The first batch has no entry: zeroes at the end are what an index was grown ahead by.
         let fits = |entry: OffsetIndexEntry| {
             i64::from(entry.relative_offset) < next - base && (1..length).contains(&u64::from(entry.position))
@@ -99,7 +138,7 @@ impl Log {
                 if !trust.everything || trust.is_gapless || self.config.delete {
                     // Where a sync failed before the crash, a cut of the zeroes behind the last batch may have been lost.
                     let indexed = offsets.last().map_or(0, |last| u64::from(last.position));
-                    let file = segment.file(&self.files)?;
+                    let file = segment.file(self.files)?;
                     match end_of_batches(&file, base, indexed, length) {
                         Ok(tail) if trust.is_gapless && tail.end < next => return Err(missing(base, tail.end, next)),
                         // Retention would take the segment for older than it is.
@@ -120,7 +159,7 @@ impl Log {
                         }
                         Err(error) => return Err(error),
                     }
-                    segment.trim(&self.files)?;
+                    segment.trim(self.files)?;
                 }
                 (segment.offsets, segment.times) = (offsets, times);
                 segment.aborted = self.aborted_entries(base, trust)?;
@@ -142,7 +181,7 @@ impl Log {
     ) -> bool {
         let mut indexed = segment.clone();
         indexed.offsets = offsets.clone();
-        times.last().is_none_or(|last| indexed.position_of_time(&self.files, last).is_ok_and(|found| found.is_some()))
+        times.last().is_none_or(|last| indexed.position_of_time(self.files, last).is_ok_and(|found| found.is_some()))
     }
 
     /// Takes a closed segment in by its batches, and makes its indexes again.
@@ -182,7 +221,7 @@ impl Log {
     /// The segment up to its last index entry below `below`, and that entry's position; `None` when the indexes are
     /// not to be used.
     fn resume(&mut self, base: i64, below: i64, now_ms: i64) -> io::Result<Option<(Segment, u64)>> {
-        let files = &self.files;
+        let files = self.files;
         let length = files.open_existing(base, FileKind::Log)?.length()?;
         let (Some(mut offsets), Some(mut times)) =
             (IndexFile::<OffsetIndexEntry>::load_begun(files, base)?, IndexFile::load_begun(files, base)?)
@@ -233,15 +272,15 @@ impl Log {
     /// A segment whose indexes are made anew.
     fn without_indexes(&self, base: i64, now_ms: i64) -> io::Result<Segment> {
         let mut segment = Segment::empty(base, now_ms);
-        segment.offsets.clear(&self.files, base)?;
-        segment.times.clear(&self.files, base)?;
+        segment.offsets.clear(self.files, base)?;
+        segment.times.clear(self.files, base)?;
         Ok(segment)
     }
 
     /// Takes the batches from `start` on in, as far as they are whole and the log's; false when bytes behind them
     /// were cut off.
     fn scan_into(&mut self, mut segment: Segment, start: u64, trust: &Trust) -> io::Result<bool> {
-        let (base, file) = (segment.base_offset, segment.file(&self.files)?);
+        let (base, file) = (segment.base_offset, segment.file(self.files)?);
         let length = file.length()?;
         // Resuming trusts that both indexes are on disk below the recovery point: there none of them grows alone, and
         // made anew the offset index goes first and comes last.
@@ -268,8 +307,8 @@ impl Log {
             };
             let is_indexed = header.base_offset < indexed_to;
             if segment.note(&header, if is_indexed { u32::MAX } else { self.config.index_interval_bytes }) {
-                segment.times.flush(&self.files, base)?;
-                segment.offsets.flush(&self.files, base)?;
+                segment.times.flush(self.files, base)?;
+                segment.offsets.flush(self.files, base)?;
             }
             self.epochs.note(header.leader_epoch, header.base_offset);
             has_gap = header.base_offset > least && (at > start || start == 0);
@@ -280,7 +319,7 @@ impl Log {
         if cut > 0 {
             // Behind damage in what was durable there is more of that: nothing but zeroes is cut there.
             let is_durable = trust.everything || self.next_offset - i64::from(has_gap) < trust.below;
-            let is_zero = is_zero(&segment.file(&self.files)?, segment.size, length)?;
+            let is_zero = is_zero(&segment.file(self.files)?, segment.size, length)?;
             if is_durable && !is_zero {
                 return Err(damaged(base, segment.size));
             }
@@ -289,22 +328,22 @@ impl Log {
             let is_grown = is_zero && !trust.everything && cut <= self.config.grow_ahead_bytes;
             // What a failed sync left in doubt is no evidence of anything.
             if !is_zero && self.next_offset < trust.end {
-                let file = segment.file(&self.files)?;
-                self.keep_cut_off(&file, segment.size, length, self.next_offset, &trust.quarantined)?;
+                let file = segment.file(self.files)?;
+                keep_cut_off(self.files, &file, segment.size, length, self.next_offset, &trust.quarantined)?;
             }
             if !is_grown {
                 tracing::info!(
                     directory = %self.files.directory().display(), log_end_offset = self.next_offset,
                     dropped_bytes = cut, "cut the log behind its last whole batch"
                 );
-                segment.trim(&self.files)?;
+                segment.trim(self.files)?;
             }
         }
         if start == 0 && base < trust.below {
             self.save_indexes(&mut segment)?;
         }
         if !trust.everything {
-            self.bytes_unchecked += segment.size - start;
+            self.bytes_verified += segment.size - start;
         }
         segment.aborted = self.aborted_entries(base, trust)?;
         self.segments.push(segment);
@@ -314,13 +353,13 @@ impl Log {
     /// Makes indexes durable that were made again, the time index first.
     fn save_indexes(&self, segment: &mut Segment) -> io::Result<()> {
         let base = segment.base_offset;
-        segment.times.flush_durably(&self.files, base)?;
+        segment.times.flush_durably(self.files, base)?;
         if segment.offsets.last().is_some() && segment.times.last().is_some() {
             // Also what was written before, or found in the page cache.
             self.files.open_existing(base, FileKind::TimeIndex)?.sync()?;
             self.files.disk().sync_directory(self.files.directory())?;
         }
-        segment.offsets.flush_durably(&self.files, base)
+        segment.offsets.flush_durably(self.files, base)
     }
 
     /// Whether a batch at `offset` continues a log that ends at `end`.
@@ -330,12 +369,12 @@ impl Log {
 
     fn seal_last(&mut self) -> io::Result<()> {
         let Some(segment) = self.segments.last_mut() else { return Ok(()) };
-        segment.complete(&self.files)?;
+        segment.complete(self.files)?;
         segment.mark_sealed();
         let base = segment.base_offset;
         for kind in [FileKind::OffsetIndex, FileKind::TimeIndex] {
             let file = self.files.open_existing(base, kind)?;
-            self.mark_dirty(FileName::Segment(base, kind), file, true);
+            self.dirty.mark(FileName::Segment(base, kind), file, true);
         }
         Ok(())
     }

@@ -3,20 +3,17 @@
 use std::collections::VecDeque;
 
 use super::super::checkpoint::LEADER_EPOCHS;
-use super::super::dirty::FileName;
 use super::super::epochs::LeaderEpochs;
-use super::super::format::producer_snapshot::{self, ProducerSnapshotEntry};
-use super::super::format::{leader_epoch_checkpoint, names, transaction_index};
-use super::super::read::ReadFrom;
+use super::super::format::leader_epoch_checkpoint;
 use super::super::scan::{BatchScanner, read_whole};
-use super::super::transactions::read_aborted;
-use super::super::{Log, LogError, ProducerStates};
+use super::super::segments::read::ReadFrom;
+use super::super::{Log, LogError, ProducerSnapshots};
 use super::directory::Found;
 use super::load::Trust;
 use crate::storage::disk::FileKind;
 use pillion_wire::records::{BatchHeader, HEADER_BYTES, read_marker};
 
-/// The largest file of either kind that is read: a hundred thousand producers.
+/// The largest file of leader epochs that is read.
 const FILE_BYTES_MAX: usize = 16 << 20;
 
 /// Bytes before a snapshot that are looked through for batches it does not keep.
@@ -24,26 +21,24 @@ const RECALLED_BYTES: u64 = 256 * 1024;
 
 impl Log {
     pub(super) fn replay(&mut self, found: &Found, trust: &Trust) -> Result<(), LogError> {
-        let first = self.segments.first().map_or(self.next_offset, |segment| segment.base_offset);
+        let first = self.segments.first().map_or(self.next_offset(), |segment| segment.base_offset);
         let epochs_known = self.load_epochs(found).map_err(|source| self.failed(source))?;
         let aborted_from = if trust.everything { i64::MAX } else { trust.below };
         if !trust.everything {
-            self.trim_aborted(trust.below)?;
+            self.segments.trim_aborted(trust.below, &mut self.dirty)?;
         }
-        let (snapshot, producers) = self.load_snapshot(found, aborted_from).map_err(|source| self.failed(source))?;
-        self.snapshot_offset = snapshot.unwrap_or(-1);
-        self.remove_other_snapshots(&found.snapshots).map_err(|source| self.failed(source))?;
-        self.producers = ProducerStates::restore(producers);
-        let producers_from = snapshot.unwrap_or(first);
+        let loaded = ProducerSnapshots::load(&self.files, &self.segments, &found.snapshots, aborted_from);
+        (self.snapshots, self.producers) = loaded.map_err(|source| self.failed(source))?;
+        let producers_from = self.snapshots.latest().unwrap_or(first);
         self.recall(producers_from)?;
         let from = if epochs_known { producers_from } else { first };
-        if from < self.next_offset {
+        if from < self.next_offset() {
             self.walk(from, producers_from, aborted_from)?;
         }
-        self.epochs.reach_back_to(self.log_start_offset);
-        self.producers.truncate(self.log_start_offset);
-        self.producers.high_watermark_moved(self.next_offset);
-        self.producers.durable_end_moved(self.next_offset);
+        self.epochs.reach_back_to(self.log_start_offset());
+        self.producers.truncate(self.log_start_offset());
+        self.producers.high_watermark_moved(self.next_offset());
+        self.producers.durable_end_moved(self.next_offset());
         Ok(())
     }
 
@@ -57,60 +52,15 @@ impl Log {
         };
         let text = content.and_then(|content| String::from_utf8(content).ok());
         let starts = text.and_then(|text| leader_epoch_checkpoint::decode(&text).ok());
-        let saved = starts.and_then(|starts| LeaderEpochs::from_checkpoint(starts, self.next_offset));
+        let saved = starts.and_then(|starts| LeaderEpochs::from_checkpoint(starts, self.next_offset()));
         // The log's start may have been moved when they were written down, and not durably.
-        let reaches_back = |saved: &LeaderEpochs| saved.at(self.log_start_offset) >= 0;
+        let reaches_back = |saved: &LeaderEpochs| saved.at(self.log_start_offset()) >= 0;
         let is_known = self.segments.is_empty() || saved.as_ref().is_some_and(reaches_back);
         if is_known {
             self.epochs = saved.unwrap_or_default();
             self.epochs.extend(&scanned);
         }
         Ok(is_known)
-    }
-
-    /// Cuts transaction indexes to the transactions that ended below `below`; the others are found again.
-    fn trim_aborted(&mut self, below: i64) -> Result<(), LogError> {
-        for place in self.segment_of(below)..self.segments.len() {
-            let segment = &self.segments[place];
-            let base = segment.base_offset;
-            // A crash may leave zeroes where entries were to be.
-            let kept = read_aborted(&self.files, segment, |entry| entry.last_offset < below)? as usize;
-            let length = (kept * transaction_index::ENTRY_BYTES) as u64;
-            let failed = |source| LogError::Io { path: self.files.directory().to_owned(), source };
-            let exists = self.files.length(base, FileKind::TransactionIndex).map_err(failed)?;
-            if exists.is_some_and(|exists| exists != length) {
-                let file = self.files.open(base, FileKind::TransactionIndex).map_err(failed)?;
-                file.truncate(length).map_err(failed)?;
-                self.mark_dirty(FileName::Segment(base, FileKind::TransactionIndex), file, false);
-            }
-            self.segments[place].aborted = kept as u32;
-        }
-        Ok(())
-    }
-
-    /// The newest snapshot at or before `at` that is whole. Those behind it go: they may tell of batches that a crash
-    /// took, or of producers that are forgotten from now on. Those before the log's first segment go too.
-    fn load_snapshot(&self, found: &Found, at: i64) -> std::io::Result<(Option<i64>, Vec<ProducerSnapshotEntry>)> {
-        let first = self.segments.first().map_or(self.next_offset, |segment| segment.base_offset);
-        for offset in found.snapshots.iter().rev().copied() {
-            let path = self.files.path_of(&names::snapshot_file(offset));
-            if offset > at.min(self.next_offset) {
-                self.files.disk().remove(&path)?;
-                continue;
-            }
-            // What it says of producers is too old where batches behind it are deleted.
-            if offset < first {
-                self.files.disk().remove(&path)?;
-                continue;
-            }
-            let content = self.files.disk().read_small(&path, FILE_BYTES_MAX)?;
-            if let Some(Ok(producers)) = content.map(|content| producer_snapshot::decode(&content)) {
-                return Ok((Some(offset), producers));
-            }
-            tracing::info!(path = %path.display(), "passing over a producer snapshot that is not whole");
-            self.files.disk().remove(&path)?;
-        }
-        Ok((None, Vec::new()))
     }
 
     /// Brings back the batches that producers may still have in flight: a snapshot keeps the last of each, the log's
@@ -126,7 +76,7 @@ impl Log {
             let path = self.files.path(segment.base_offset, FileKind::Log);
             let failed = |source| LogError::Io { path: path.clone(), source };
             let file = segment.file(&self.files).map_err(failed)?;
-            let is_last = place + 1 == places && before < self.next_offset;
+            let is_last = place + 1 == places && before < self.next_offset();
             let behind = if is_last { segment.find(&self.files, before, ReadFrom::Disk)? } else { None };
             let end = behind.map_or(segment.size, |(position, _)| position);
             let start = segment.position_within(&self.files, end.saturating_sub(left)).map_err(failed)?;
@@ -152,7 +102,7 @@ impl Log {
 
     /// Walks the batches from `from` on.
     fn walk(&mut self, from: i64, producers_from: i64, aborted_from: i64) -> Result<(), LogError> {
-        for place in self.segment_of(from)..self.segments.len() {
+        for place in self.segments.index_of(from)..self.segments.len() {
             let segment = &self.segments[place];
             let path = self.files.path(segment.base_offset, FileKind::Log);
             let failed = |source| LogError::Io { path: path.clone(), source };

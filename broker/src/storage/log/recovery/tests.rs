@@ -66,7 +66,7 @@ fn abort(log: &mut Log, producer_id: i64) -> i64 {
 /// Base offsets of all batches, each of which is whole.
 fn bases(log: &Log, end: LogPosition) -> Vec<i64> {
     let (mut offset, mut found) = (log.log_start_offset(), Vec::new());
-    while let Some(slice) = log.read(offset, end, 1, ReadFrom::Disk).expect("reads") {
+    while let Some(slice) = log.segments().read(offset, end, 1, ReadFrom::Disk).expect("reads") {
         let mut bytes = vec![0; slice.length];
         assert_eq!(slice.file.read_at(slice.position, &mut bytes).expect("reads"), slice.length);
         let header = BatchHeader::verify(&bytes).expect("whole");
@@ -77,7 +77,7 @@ fn bases(log: &Log, end: LogPosition) -> Vec<i64> {
 }
 
 fn first_at_or_after(log: &Log, timestamp: i64) -> Option<TimestampedOffset> {
-    let view = log.view_timestamp(timestamp);
+    let view = log.segments().view_timestamp(timestamp);
     view.first_at_or_after(timestamp, log.log_start_offset(), log.next_offset()).expect("reads")
 }
 
@@ -344,7 +344,7 @@ fn a_reader_finishes_with_a_segment_that_retention_deleted() {
     log.roll(0).expect("rolls");
     plain(&mut log, 0);
     log.sync().expect("syncs");
-    let slice = log.read(0, log.end(), 1, ReadFrom::Disk).expect("reads").expect("has bytes");
+    let slice = log.segments().read(0, log.end(), 1, ReadFrom::Disk).expect("reads").expect("has bytes");
     log.advance_log_start(1);
     assert_eq!(log.remove_segments_below_start(0).expect("removes"), 1);
     assert!(!names(&disk).contains(&"00000000000000000000.log".to_owned()));

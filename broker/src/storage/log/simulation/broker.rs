@@ -131,7 +131,7 @@ impl SimulatedBroker {
     fn advance(&mut self, to: LogPosition) {
         if to.offset > self.high_watermark.offset {
             self.high_watermark = to;
-            self.log.high_watermark_moved(to.offset);
+            self.log.producers_mut().high_watermark_moved(to.offset);
         }
     }
 
@@ -153,6 +153,6 @@ impl SimulatedBroker {
     /// The last stable offset, as the partition works it out.
     pub(super) fn last_stable_offset(&self) -> i64 {
         let high_watermark = self.high_watermark.offset;
-        self.log.first_unstable_offset().map_or(high_watermark, |unstable| unstable.min(high_watermark))
+        self.log.producers().first_unstable_offset().map_or(high_watermark, |unstable| unstable.min(high_watermark))
     }
 }

@@ -56,10 +56,10 @@ impl Simulation {
             self.held.remove(0);
         }
         if self.random.random() {
-            let view = log.view(offset).expect("in range");
+            let view = log.segments().view(offset).expect("in range");
             return self.held.push(Held::View { view, offset, end });
         }
-        let slice = log.read(offset, end, 1_000, ReadFrom::Disk).expect("reads").expect("has bytes");
+        let slice = log.segments().read(offset, end, 1_000, ReadFrom::Disk).expect("reads").expect("has bytes");
         let bytes = bytes_of(&slice);
         self.held.push(Held::Slice { slice, bytes });
     }
@@ -71,7 +71,7 @@ impl Simulation {
                 Held::View { view, offset, end } => {
                     let found = view.read(*offset, *end, 1_000);
                     let is_missing = found.as_ref().is_err_and(crate::storage::log::LogError::is_missing_file);
-                    if is_missing || !view.is_current(&self.broker.log) {
+                    if is_missing || !view.is_current(self.broker.log.segments()) {
                         continue;
                     }
                     match found {
@@ -174,10 +174,10 @@ impl Simulation {
         let from = self.random.random_range(log.log_start_offset()..last_stable);
         let end = match last_stable == self.broker.high_watermark.offset {
             true => self.broker.high_watermark,
-            false => log.position_of(last_stable, ReadFrom::Disk).expect("reads"),
+            false => log.segments().position_of(last_stable, ReadFrom::Disk).expect("reads"),
         };
         let visible = read_all(log, from, end, &mut self.random);
-        let aborted = log.view_aborted(from).aborted(from, last_stable).expect("reads");
+        let aborted = log.segments().view_aborted(from).aborted(from, last_stable).expect("reads");
         let transactions = self.model.transactions();
         for entry in &aborted {
             let is_true = transactions.iter().any(|one| {
@@ -218,7 +218,7 @@ impl Simulation {
             if timestamp < 0 {
                 continue;
             }
-            let view = self.broker.log.view_timestamp(timestamp);
+            let view = self.broker.log.segments().view_timestamp(timestamp);
             let found = view.first_at_or_after(timestamp, start, end).expect("reads");
             // Markers have timestamps too, and count.
             let all = visible.iter().flat_map(|batch| &batch.records);

@@ -13,7 +13,11 @@ impl Simulation {
 
     /// Applies retention to the closed segments; false if the new log start could not be stored.
     pub(super) fn retain(&mut self) -> bool {
-        let start = self.broker.log.retained_from(self.broker.high_watermark.offset, self.broker.now_ms);
+        let start = self.broker.log.segments().retained_from(
+            self.broker.log.config(),
+            self.broker.high_watermark.offset,
+            self.broker.now_ms,
+        );
         self.check_retention(start);
         self.broker.log.advance_log_start(start);
         self.model.start_decided = self.model.start_decided.max(start);

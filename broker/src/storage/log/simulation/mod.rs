@@ -3,7 +3,8 @@
 //! A seed makes a story: settings, appends of several producers, transactions, syncs, rolls, retention, deletions,
 //! compactions, expiry of producers, stops, power cuts in the middle of any of these and of the recovery behind them,
 //! lost checkpoint files, full and failing disks, `log.durability=async`, and at the end a flipped bit. After every step and every start the log is held against [`model`]. A failure prints its seed and story;
-//! `make simulate SEED=n` tells that story again, and `make simulate` goes on until it finds one.
+//! `make simulate SEED=n` tells that story again, and `make simulate` goes on until it finds one. A seed means other steps as
+//! soon as the generator changes, so each fault that it finds becomes an explicit scenario in `recovery/tests/stories.rs`.
 
 mod appending;
 mod broker;
@@ -63,17 +64,6 @@ fn holds(seed: u64) -> bool {
 #[test]
 fn a_log_keeps_its_promises_whatever_the_disk_does() {
     tell(0, SEEDS);
-}
-
-/// Stories that once went wrong, beyond those told every time. A seed tells another story once more is drawn, so each
-/// fault of the log's has a test of its own too; as drawn now, the last two are: a producer of which compaction had left
-/// only an emptied marker; a recovery point that passed leader epochs nobody had written down.
-#[test]
-fn stories_that_once_went_wrong() {
-    for seed in [3_888_441_934, 1_843_534_354, 2_245_200_210, 114_609, 205_301, 201_888, 314_333, 1_220_246, 1_309_818]
-    {
-        assert!(holds(seed), "make simulate SEED={seed}");
-    }
 }
 
 /// `PILLION_SIMULATE` is a seed to tell the story of, or a first seed and a plus: from there on without end.

@@ -49,6 +49,7 @@ pub(super) fn read_all(log: &Log, mut offset: i64, end: LogPosition, random: &mu
     loop {
         let bytes_max = pick(random, &[1, 300, 4_000, 1 << 20]);
         let slice = log
+            .segments()
             .read(offset, end, bytes_max, ReadFrom::Disk)
             .unwrap_or_else(|error| panic!("cannot read at {offset}: {error} {:?}", std::error::Error::source(&error)));
         let Some(slice) = slice else { break };

@@ -104,7 +104,7 @@ impl Simulation {
         for offset in start..end.offset {
             let expected = before.iter().find(|batch| batch.header.last_offset() >= offset);
             let bytes_max = pick(&mut self.random, &[1, 5_000]);
-            let slice = match self.broker.log.read(offset, end, bytes_max, ReadFrom::Disk) {
+            let slice = match self.broker.log.segments().read(offset, end, bytes_max, ReadFrom::Disk) {
                 Ok(slice) => slice,
                 Err(error) => {
                     assert!(is_log, "cannot read at {offset}: {error}");

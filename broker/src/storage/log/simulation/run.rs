@@ -143,7 +143,7 @@ impl Simulation {
                 return self.compact(dedupe_buffer_bytes, disturbed_at, appends);
             }
             Operation::ExpireProducers { ms } => {
-                self.broker.log.expire_producers(self.broker.now_ms, ms);
+                self.broker.log.producers_mut().expire(self.broker.now_ms, ms);
                 let end = self.model.end();
                 self.model.producers.expire(self.broker.now_ms - ms, end);
             }
@@ -231,7 +231,7 @@ impl Simulation {
         self.disk.cut_power_at(0);
         self.disk.set_capacity(u64::MAX);
         let log = &self.broker.log;
-        let offsets = (log.log_start_offset(), log.next_offset(), log.first_unstable_offset());
+        let offsets = (log.log_start_offset(), log.next_offset(), log.producers().first_unstable_offset());
         self.story.lock().push(format!("= start, end, unstable {offsets:?}; {:?}", log.producers().snapshot()));
         let found = self.broker.log.next_offset();
         match end {

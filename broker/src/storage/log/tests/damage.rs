@@ -36,9 +36,9 @@ fn a_batch_whose_header_denies_its_last_records_is_told_of_by_whoever_asks_for_t
     // Its last offset delta is 2, and then 0.
     disk.flip_bit(&file, second + 26, 1).expect("flips");
     for offset in [4, 5] {
-        let found = log.read(offset, log.end(), 1, ReadFrom::Disk);
+        let found = log.segments().read(offset, log.end(), 1, ReadFrom::Disk);
         assert!(matches!(found, Err(LogError::Damaged { position, .. }) if position == second), "offset {offset}");
-        assert!(matches!(log.read(offset, log.end(), 1, ReadFrom::Memory), Err(LogError::NotCached)));
+        assert!(matches!(log.segments().read(offset, log.end(), 1, ReadFrom::Memory), Err(LogError::NotCached)));
     }
     assert_eq!(BatchHeader::verify(&read(&log, 6, 1)).expect("whole").base_offset, 6);
 }
@@ -83,7 +83,7 @@ fn a_closed_time_index_that_lost_its_end_is_made_again() {
 fn consume(log: &Log, mut offset: i64, bytes_max: usize) -> (Vec<i64>, Option<LogError>) {
     let mut bases = Vec::new();
     loop {
-        let slice = match log.read(offset, log.end(), bytes_max, ReadFrom::Disk) {
+        let slice = match log.segments().read(offset, log.end(), bytes_max, ReadFrom::Disk) {
             Ok(Some(slice)) => slice,
             other => return (bases, other.err()),
         };
@@ -107,7 +107,7 @@ fn damage_outside_the_checksum_ends_a_read_with_an_error_at_the_damaged_batch() 
     let mut log = three_segments(&disk);
     log.age_appends();
     let size = read(&log, 0, 1).len() as u64;
-    for segment in log.segments.clone() {
+    for segment in log.segments.to_vec() {
         let file = log.files.path(segment.base_offset, FileKind::Log);
         // The base offset, the length and the magic byte of every batch.
         for byte in (0..segment.size).filter(|byte| matches!(byte % size, 0..12 | 16)) {
@@ -133,7 +133,7 @@ fn a_damaged_time_index_hides_no_record_and_changes_no_age() {
     }
     log.close().expect("closes");
     let ages = |log: &Log| Vec::from_iter(log.segments.iter().map(|segment| segment.max_timestamp));
-    for segment in &log.segments {
+    for segment in log.segments.iter() {
         let index = log.files.path(segment.base_offset, FileKind::TimeIndex);
         let whole = disk.read_small(&index, 1 << 20).expect("reads").expect("is there");
         for (byte, bit) in (0..whole.len() as u64).flat_map(|byte| [(byte, 1), (byte, 3)]) {

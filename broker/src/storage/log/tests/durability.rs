@@ -34,7 +34,7 @@ fn the_snapshot_that_the_checkpoint_file_still_speaks_of_outlives_the_next_one()
     assert_eq!(snapshots(&disk), 2, "the newest and the one before");
     disk.crash(3);
     let log = open_with(&disk, false, written[3], large);
-    assert_eq!(log.snapshot_offset, written[3], "nothing before it is looked at again");
+    assert_eq!(log.snapshots.latest(), Some(written[3]), "nothing before it is looked at again");
     assert_eq!(log.producers().len(), 1);
     assert_eq!(snapshots(&disk), 1, "no start leaves any behind");
 }
@@ -185,7 +185,7 @@ fn an_index_without_its_segment_is_not_taken_for_that_of_the_next_one() {
     log.close().expect("closes");
     let log = open(&disk, true);
     assert_eq!(log.segments.last().expect("has one").base_offset, 60);
-    assert_eq!(log.view_aborted(60).aborted(60, 64).expect("reads"), []);
+    assert_eq!(log.segments().view_aborted(60).aborted(60, 64).expect("reads"), []);
 }
 
 #[test]

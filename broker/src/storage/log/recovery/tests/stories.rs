@@ -58,7 +58,7 @@ fn aborted_transactions_of_several_segments_are_found_after_a_crash() {
     }
     plain(&mut log, 0);
     log.sync().expect("syncs");
-    let aborted = |log: &Log| log.view_aborted(0).aborted(0, 4).expect("reads");
+    let aborted = |log: &Log| log.segments().view_aborted(0).aborted(0, 4).expect("reads");
     let before = aborted(&log);
     assert_eq!(before.len(), 2);
     disk.crash(3);
@@ -91,9 +91,9 @@ fn a_transaction_once_forgotten_with_its_deleted_records_does_not_come_back_from
     // A crash left zeroes of the snapshot that would be read, and the transaction's records are deleted.
     write(&disk, "00000000000000000001.snapshot", &[0; 40]);
     let log = open(&disk, Opening { log_start_offset: 1, ..OPENING });
-    assert_eq!(log.first_unstable_offset(), None);
+    assert_eq!(log.producers().first_unstable_offset(), None);
     let log = open(&disk, Opening { log_start_offset: 2, ..OPENING });
-    assert_eq!(log.first_unstable_offset(), None);
+    assert_eq!(log.producers().first_unstable_offset(), None);
 }
 
 fn compacting() -> LogConfig {
@@ -107,7 +107,7 @@ fn check_in(log: &mut Log) {
     log.epochs_saved(&unsaved);
     log.prepare_checkpoint().expect("writes");
     log.sync().expect("syncs");
-    log.high_watermark_moved(log.next_offset());
+    log.producers_mut().high_watermark_moved(log.next_offset());
     log.recovery_point_written(log.recovery_point());
 }
 
@@ -140,7 +140,7 @@ fn a_compaction_cut_anywhere_leaves_no_segment_with_the_indexes_of_another() {
         let found = bases(&log, log.end());
         assert!(found.is_sorted_by(|one, next| one < next), "seed {seed}: {found:?}");
         for base in found {
-            let at = log.position_of(base, ReadFrom::Disk).expect("reads");
+            let at = log.segments().position_of(base, ReadFrom::Disk).expect("reads");
             assert_eq!(at.offset, base, "seed {seed}");
             let found = first_at_or_after(&log, base * 5).expect("is there");
             assert_eq!(found.timestamp, base * 5, "seed {seed}");
@@ -177,8 +177,8 @@ fn records_of_a_transaction_are_not_compacted_while_a_crash_may_take_its_marker(
     check_in(&mut log);
     abort(&mut log, 2);
     // With log.durability=async what is written is readable.
-    log.high_watermark_moved(log.next_offset());
-    assert_eq!(log.first_unstable_offset(), None);
+    log.producers_mut().high_watermark_moved(log.next_offset());
+    assert_eq!(log.producers().first_unstable_offset(), None);
     assert!(log.begin_round(log.next_offset(), 0).is_none());
     log.sync().expect("syncs");
     assert!(log.begin_round(log.next_offset(), 0).is_some());
@@ -208,6 +208,38 @@ fn a_record_aborted_behind_the_cleaned_section_replaces_no_other() {
 fn a_reader_up_to_the_end_of_a_segment_reads_it_whole_after_compaction() {
     let (log, high_watermark) = compacted(&SimulatedDisk::new());
     assert_eq!(high_watermark.offset, 4);
-    let slice = log.read(0, high_watermark, 1 << 20, ReadFrom::Disk).expect("reads").expect("has bytes");
+    let slice = log.segments().read(0, high_watermark, 1 << 20, ReadFrom::Disk).expect("reads").expect("has bytes");
     assert_eq!(slice.length as u64, slice.file.length().expect("is there"));
+}
+
+#[test]
+fn a_producer_snapshot_from_before_the_first_segment_is_ignored() {
+    let disk = SimulatedDisk::new();
+    let mut log = open(&disk, OPENING);
+    transactional(&mut log, 2, "a");
+    check_in(&mut log);
+    // The marker is in no snapshot that survives, and its segment is deleted.
+    abort(&mut log, 2);
+    log.roll(0).expect("rolls");
+    plain(&mut log, 0);
+    log.sync().expect("syncs");
+    disk.remove(&path("00000000000000000002.snapshot")).expect("removes");
+    assert!(names(&disk).contains(&"00000000000000000001.snapshot".to_owned()));
+    let log = open(&disk, Opening { recovery_point: 2, log_start_offset: 2, ..OPENING });
+    assert_eq!(log.producers().first_unstable_offset(), None);
+}
+
+#[test]
+fn zeroes_after_a_closed_segment_are_not_served_when_a_failed_sync_lost_their_removal() {
+    let disk = SimulatedDisk::new();
+    let mut log = open(&disk, OPENING);
+    plain(&mut log, 0);
+    let bytes = log.size();
+    log.roll(0).expect("rolls");
+    plain(&mut log, 0);
+    check_in(&mut log);
+    disk.open(&path("00000000000000000000.log")).expect("opens").grow(4096).expect("grows");
+    let log = open(&disk, Opening { recovery_point: 2, ..OPENING });
+    let slice = log.segments().read(0, log.end(), 1 << 20, ReadFrom::Disk).expect("reads").expect("has bytes");
+    assert_eq!(slice.length as u64, bytes);
 }

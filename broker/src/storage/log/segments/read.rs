@@ -6,11 +6,12 @@
 use std::io;
 use std::sync::Arc;
 
-use super::chain::UncheckedSlice;
-use super::files::LogFiles;
-use super::segment::Segment;
-use super::{Log, LogError, LogPosition};
+use super::Segments;
 use crate::storage::disk::DiskFile;
+use crate::storage::log::chain::UncheckedSlice;
+use crate::storage::log::files::LogFiles;
+use crate::storage::log::segment::Segment;
+use crate::storage::log::{LogError, LogPosition};
 
 /// Segments that a view takes along.
 const VIEWED_MAX: usize = 4;
@@ -43,7 +44,7 @@ pub(crate) struct LogView {
     next: Option<i64>,
     /// The offset after these segments' last one.
     end_offset: i64,
-    /// What [`Log::generation`] was.
+    /// The generation of the segments when the view was taken.
     generation: u64,
 }
 
@@ -57,7 +58,7 @@ pub(crate) enum Viewed {
     GoOn(i64),
 }
 
-impl Log {
+impl Segments {
     /// Batches from the one that holds `offset` on, below `end`: at most `bytes_max`, but always the first whole.
     /// The last batch may be cut, as Kafka's is. `None` when there is nothing below `end` from `offset` on.
     ///
@@ -74,10 +75,10 @@ impl Log {
         self.locate(offset, end, bytes_max, from)?.map(|slice| slice.check(from)).transpose()
     }
 
-    /// As [`Log::read`], for a caller that releases the log before it checks the slice.
+    /// As [`Segments::read`], for a caller that releases the log before it checks the slice.
     ///
     /// # Errors
-    /// As [`Log::read`].
+    /// As [`Segments::read`].
     pub(crate) fn locate(
         &self,
         offset: i64,
@@ -86,9 +87,8 @@ impl Log {
         from: ReadFrom,
     ) -> Result<Option<UncheckedSlice>, LogError> {
         self.check_range(offset)?;
-        let begins = self.segments.binary_search_by_key(&end.offset, |segment| segment.base_offset).is_ok();
-        let end = end.where_a_segment_begins(begins);
-        locate(&self.files, (&self.segments[self.segment_of(offset)..], self.next_offset), offset, end, bytes_max, from)
+        let end = end.where_a_segment_begins(self.has_base(end.offset));
+        locate(&self.files, (&self.segments[self.index_of(offset)..], self.next_offset), offset, end, bytes_max, from)
     }
 
     /// The segments from the one that may hold `offset` on, to look in without holding the log.
@@ -97,7 +97,7 @@ impl Log {
     /// [`LogError::OffsetOutOfRange`].
     pub(crate) fn view(&self, offset: i64) -> Result<LogView, LogError> {
         self.check_range(offset)?;
-        let first = self.segment_of(offset);
+        let first = self.index_of(offset);
         let behind = self.segments.len().min(first + VIEWED_MAX);
         let segments = self.segments[first..behind].to_vec();
         Ok(LogView {
@@ -109,22 +109,17 @@ impl Log {
         })
     }
 
-    /// Place of the segment that may hold `offset`: the last one that begins at or before it.
-    pub(super) fn segment_of(&self, offset: i64) -> usize {
-        self.segments.partition_point(|segment| segment.base_offset <= offset).saturating_sub(1)
-    }
-
     /// Whether `offset` is in a segment before the active one.
     pub(crate) fn is_in_closed_segment(&self, offset: i64) -> bool {
-        self.segment_of(offset) + 1 < self.segments.len()
+        self.index_of(offset) + 1 < self.segments.len()
     }
 
     /// Where the batch that holds `offset`, or the first one behind it, begins.
     ///
     /// # Errors
-    /// As [`Log::read`].
+    /// As [`Segments::read`].
     pub(crate) fn position_of(&self, offset: i64, from: ReadFrom) -> Result<LogPosition, LogError> {
-        let found = position_of(&self.files, &self.segments[self.segment_of(offset)..], offset, from)?;
+        let found = position_of(&self.files, &self.segments[self.index_of(offset)..], offset, from)?;
         Ok(found.unwrap_or_else(|| self.end()))
     }
 
@@ -142,16 +137,16 @@ impl Log {
 }
 
 impl LogView {
-    pub(super) fn of(files: LogFiles, segments: Vec<Segment>, generation: u64) -> Self {
+    pub(in crate::storage::log) fn of(files: LogFiles, segments: Vec<Segment>, generation: u64) -> Self {
         Self { files, segments, next: None, end_offset: i64::MAX, generation }
     }
 
     /// Whether the names of the segments viewed still stand for what they did: what was found holds only then.
-    pub(crate) fn is_current(&self, log: &Log) -> bool {
-        self.generation == log.generation
+    pub(crate) fn is_current(&self, segments: &Segments) -> bool {
+        self.generation == segments.generation
     }
 
-    /// As [`Log::read`], in the segments viewed. May wait for the disk.
+    /// As [`Segments::read`], in the segments viewed. May wait for the disk.
     ///
     /// # Errors
     /// [`LogError::Io`]; of the kind [`io::ErrorKind::NotFound`] when the segment was deleted meanwhile.
@@ -165,9 +160,7 @@ impl LogView {
             (None, _) => Ok(Viewed::Nothing),
         }
     }
-}
 
-impl LogView {
     /// Where the batch that holds `offset`, or the first one behind it, begins, if it is in these segments. May wait
     /// for the disk.
     ///

@@ -5,12 +5,13 @@ use std::io;
 use bytes::Bytes;
 use pillion_wire::records::{BatchHeader, Compression, RecordStream, RecordsError, StreamError, StreamLimits};
 
-use super::scan::read_whole;
-use super::segment::Segment;
-use super::{Log, LogError, LogView};
+use super::Segments;
 use crate::config::MemoryBudget;
 use crate::storage::decompression::DecompressionPool;
 use crate::storage::disk::FileKind;
+use crate::storage::log::scan::read_whole;
+use crate::storage::log::segment::Segment;
+use crate::storage::log::{LogError, LogView};
 
 /// An offset and the timestamp of the record there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,11 +22,11 @@ pub(crate) struct TimestampedOffset {
     pub(crate) timestamp: i64,
 }
 
-impl Log {
+impl Segments {
     /// The segment with the first record of at least `timestamp`, to look in without holding the log; two where all
     /// such records of the first one may be deleted, which only those before the log's start are.
     pub(crate) fn view_timestamp(&self, timestamp: i64) -> LogView {
-        let segments = self.segments[self.segment_of(self.log_start_offset)..].iter();
+        let segments = self.segments[self.index_of(self.log_start_offset)..].iter();
         let segments = segments.filter(|segment| segment.max_timestamp >= timestamp).take(2);
         LogView::of(self.files.clone(), segments.cloned().collect(), self.generation)
     }

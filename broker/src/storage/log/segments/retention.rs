@@ -2,19 +2,20 @@
 
 use std::time::UNIX_EPOCH;
 
-use super::Log;
-use super::segment::Segment;
+use super::Segments;
+use crate::config::LogConfig;
 use crate::storage::disk::FileKind;
+use crate::storage::log::segment::Segment;
 
-impl Log {
+impl Segments {
     /// Where the log should start by `retention.ms` and `retention.bytes`; its start when nothing is to go. Only
     /// segments wholly below `high_watermark` go.
-    pub(crate) fn retained_from(&self, high_watermark: i64, now_ms: i64) -> i64 {
-        if !self.config.delete {
+    pub(crate) fn retained_from(&self, config: &LogConfig, high_watermark: i64, now_ms: i64) -> i64 {
+        if !config.delete {
             return self.log_start_offset;
         }
         let mut start = self.log_start_offset;
-        let mut excess = match u64::try_from(self.config.retention_bytes) {
+        let mut excess = match u64::try_from(config.retention_bytes) {
             Ok(kept) => self.size().saturating_sub(kept),
             Err(_) => 0,
         };
@@ -22,8 +23,8 @@ impl Log {
             let next = self.segments.get(place + 1).map_or(self.next_offset, |next| next.base_offset);
             // A segment without timestamps never keeps a later one from expiring.
             let is_ageless = segment.max_timestamp < 0;
-            let is_old = |written_ms: i64| now_ms.saturating_sub(written_ms) > self.config.retention_ms;
-            let expired = self.config.retention_ms >= 0 && self.last_written_ms(segment).is_some_and(is_old);
+            let is_old = |written_ms: i64| now_ms.saturating_sub(written_ms) > config.retention_ms;
+            let expired = config.retention_ms >= 0 && self.last_written_ms(segment).is_some_and(is_old);
             let surplus = excess > 0 && excess >= segment.size;
             if next > high_watermark || !(expired || surplus || is_ageless) {
                 break;

@@ -1,72 +1,60 @@
-//! What the log knows of transactions: up to where they have ended, and which data was aborted.
+//! The transaction indexes of segments: which data was aborted.
 //!
 //! A segment's `.txnindex` tells of the transactions whose abort marker is in it.
 
 use std::io::{self, IoSlice};
 
-use super::dirty::FileName;
-use super::files::LogFiles;
-use super::format::transaction_index::{self, AbortedTransaction};
-use super::producers::CompletedTransaction;
+use super::Segments;
 use super::read::ReadFrom;
-use super::segment::Segment;
-use super::{Log, LogError, LogView};
 use crate::storage::disk::FileKind;
+use crate::storage::log::dirty::{DirtyFiles, FileName};
+use crate::storage::log::files::LogFiles;
+use crate::storage::log::format::transaction_index::{self, AbortedTransaction};
+use crate::storage::log::segment::Segment;
+use crate::storage::log::{LogError, LogView};
 
-impl Log {
-    /// The offset of the first record whose transaction has not ended, or whose end is not below the high watermark.
-    pub(crate) fn first_unstable_offset(&self) -> Option<i64> {
-        self.producers.first_unstable_offset()
-    }
-
-    /// The commit marker at this offset would be written again if it were lost: its records are stable already.
-    pub(crate) fn settle_commit(&mut self, marker_offset: i64) {
-        self.producers.settle_commit(marker_offset);
-    }
-
-    /// The high watermark moved.
-    pub(crate) fn high_watermark_moved(&mut self, high_watermark: i64) {
-        self.producers.high_watermark_moved(high_watermark);
-    }
-
-    /// Writes down an aborted transaction whose marker was just appended.
-    pub(super) fn note_completed(&mut self, completed: &CompletedTransaction) -> io::Result<()> {
-        if !completed.aborted {
-            return Ok(());
-        }
-        // In recovery the log goes on behind the marker.
-        let last_stable_offset = self.producers.last_stable_offset_after(completed, completed.last_offset + 1);
-        let entry = AbortedTransaction {
-            producer_id: completed.producer_id,
-            first_offset: completed.first_offset,
-            last_offset: completed.last_offset,
-            last_stable_offset,
-        };
-        self.add_aborted(completed.last_offset, entry)
-    }
-
-    /// Adds an entry to the transaction index of the segment that holds `marker_offset`.
-    pub(super) fn add_aborted(&mut self, marker_offset: i64, entry: AbortedTransaction) -> io::Result<()> {
-        let place = self.segment_of(marker_offset);
-        let Some(segment) = self.segments.get_mut(place) else { return Ok(()) };
+impl Segments {
+    /// Adds an entry to the transaction index of the segment that holds its marker.
+    pub(crate) fn add_aborted(&mut self, entry: AbortedTransaction, dirty: &mut DirtyFiles) -> io::Result<()> {
+        let index = self.index_of(entry.last_offset);
+        let Some(segment) = self.segments.get_mut(index) else { return Ok(()) };
         let (base, at) = (segment.base_offset, u64::from(segment.aborted) * transaction_index::ENTRY_BYTES as u64);
         let file = self.files.open(base, FileKind::TransactionIndex)?;
         file.write_at(at, &mut [IoSlice::new(&entry.encode())])?;
         segment.aborted += 1;
-        let is_new = segment.aborted == 1;
-        self.mark_dirty(FileName::Segment(base, FileKind::TransactionIndex), file, is_new);
+        dirty.mark(FileName::Segment(base, FileKind::TransactionIndex), file, segment.aborted == 1);
+        Ok(())
+    }
+
+    /// Cuts transaction indexes to the transactions that ended below `below`; the others are found again.
+    pub(crate) fn trim_aborted(&mut self, below: i64, dirty: &mut DirtyFiles) -> Result<(), LogError> {
+        for place in self.index_of(below)..self.segments.len() {
+            let segment = &self.segments[place];
+            let base = segment.base_offset;
+            // A crash may leave zeroes where entries were to be.
+            let kept = read_aborted(&self.files, segment, |entry| entry.last_offset < below)? as usize;
+            let length = (kept * transaction_index::ENTRY_BYTES) as u64;
+            let failed = |source| LogError::Io { path: self.files.directory().to_owned(), source };
+            let exists = self.files.length(base, FileKind::TransactionIndex).map_err(failed)?;
+            if exists.is_some_and(|exists| exists != length) {
+                let file = self.files.open(base, FileKind::TransactionIndex).map_err(failed)?;
+                file.truncate(length).map_err(failed)?;
+                dirty.mark(FileName::Segment(base, FileKind::TransactionIndex), file, false);
+            }
+            self.segments[place].aborted = kept as u32;
+        }
         Ok(())
     }
 
     /// Whether there are aborted transactions that ended in the segment of `offset`, or behind it.
     pub(crate) fn tells_of_aborted(&self, offset: i64) -> bool {
-        self.segments[self.segment_of(offset)..].iter().any(|segment| segment.aborted > 0)
+        self.segments[self.index_of(offset)..].iter().any(|segment| segment.aborted > 0)
     }
 
     /// The segments that tell of aborted transactions with records from `offset` on, to look in without holding the
     /// log: the one that holds it, and later ones.
     pub(crate) fn view_aborted(&self, offset: i64) -> LogView {
-        let segments = &self.segments[self.segment_of(offset)..];
+        let segments = &self.segments[self.index_of(offset)..];
         let is_told = |(place, segment): &(usize, &Segment)| *place == 0 || segment.aborted > 0;
         let segments = segments.iter().enumerate().filter(is_told).map(|(_, segment)| segment.clone()).collect();
         LogView::of(self.files.clone(), segments, self.generation)
@@ -122,7 +110,7 @@ impl LogView {
 
 /// Passes the entries of a segment's transaction index to `take`, until one is invalid or `take` returns false. Returns
 /// how many it took.
-pub(super) fn read_aborted(
+fn read_aborted(
     files: &LogFiles,
     segment: &Segment,
     mut take: impl FnMut(AbortedTransaction) -> bool,
