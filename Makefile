@@ -8,7 +8,7 @@ with = tests/peers/with.sh $(1) --
 with-if-asked = $(if $(filter-out 0 no false,$(PEERS)),$(call with,$(1)))
 
 .DEFAULT_GOAL := help
-.PHONY: help demo build test test-needs lint lint-text soak format bench bench-cdc bench-tracing backlog build-bench kubernetes simulate fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data
+.PHONY: help demo build test test-needs test-portable lint lint-text soak format bench bench-cdc bench-tracing backlog build-bench kubernetes simulate fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data
 
 help: ## List what there is to make
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:[^#]*## /\t/' | expand -t 18
@@ -81,6 +81,9 @@ build-bench:
 simulate: ## The log against a plain model on a failing disk, until it breaks; SEED=n tells one story
 	PILLION_SIMULATE=$(SEED) $(CARGO) test --release --package pillion-broker --lib -- --ignored --nocapture \
 		log::simulation::stories_without_end
+
+test-portable: ## The broker's tests with the replacements for Linux-only system calls that macOS uses
+	$(CARGO) test --package pillion-broker --features portable
 
 soak: ## The broker in 64 MiB of memory on a 256 MiB volume, under mixed load and SIGKILL; needs root; SEED=1, ROUNDS=30
 	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion

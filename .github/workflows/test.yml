@@ -18,3 +18,37 @@ jobs:
       - run: rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt && rustup default 1.95
       # As root, because some tests mount file systems and create cgroups.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" make test lint
+
+  portable:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: make test-portable
+
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - run: cargo build --locked --package pillion
+      # Most integration tests read /proc, so they run on Linux only.
+      - name: A record survives SIGKILL
+        run: |
+          export PATH="$PWD/target/debug:$PATH"
+          start() {
+            pillion broker --data-dir "$RUNNER_TEMP/data" &
+            broker=$!
+            for attempt in $(seq 100); do pillion topic list --timeout 1 && return; sleep 0.1; done
+            return 1
+          }
+          start
+          pillion topic create greetings
+          echo hello | pillion produce greetings
+          kill -9 "$broker"
+          wait "$broker" || true
+          start
+          pillion consume greetings --from start --count 1 | grep hello
+          kill "$broker"

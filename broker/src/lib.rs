@@ -17,6 +17,7 @@ mod kafka_fixture;
 mod metadata;
 mod metrics;
 mod partition;
+mod platform;
 mod server;
 mod spans;
 mod state;

@@ -8,6 +8,8 @@ const FILES_SHARE: u64 = 2;
 const FILES_MAX: u64 = 4096;
 /// Descriptors below which a warning is due: a thousand clients and as many files are nothing unusual.
 const CONNECTIONS_USUAL: u64 = 2048;
+/// The soft limit to ask for where there is no hard limit.
+const OPEN_MAX: u64 = 10_240;
 /// Fewest, however low the limit is.
 const FILES_MIN: u64 = 16;
 
@@ -27,7 +29,8 @@ pub(crate) fn raise_limit() -> usize {
     let mut limit = getrlimit(Resource::Nofile);
     let before = limit.current;
     if limit.current != limit.maximum {
-        limit.current = limit.maximum;
+        // macOS reports no hard limit, and refuses a soft limit above its OPEN_MAX.
+        limit.current = limit.maximum.or(before.max(Some(OPEN_MAX)));
         if let Err(error) = setrlimit(Resource::Nofile, limit) {
             limit.current = before;
             tracing::warn!(%error, limit = before, "cannot raise the limit of open files; many clients may need more (ulimit -n)");

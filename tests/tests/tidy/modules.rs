@@ -27,6 +27,7 @@ const ORDERS: &[Order] = &[
             "metrics",
             "accounting",
             "clock",
+            "platform",
         ],
     },
     Order {

@@ -7,6 +7,7 @@
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
+use std::os::fd::AsFd;
 use std::sync::{Arc, Weak};
 
 use bytes::{Buf, Bytes};
@@ -18,6 +19,7 @@ use tokio::sync::{Notify, Semaphore};
 use super::backlog::Backlog;
 use super::session::ConnectionId;
 use crate::metrics::Metrics;
+use crate::platform;
 use crate::storage::disk::residency;
 use crate::storage::log::LogSlice;
 
@@ -273,8 +275,7 @@ impl ResponseQueue {
         };
         let length = slice.length.min(FILE_BYTES_MAX);
         self.stream.try_io(Interest::WRITABLE, || {
-            let mut position = slice.position;
-            let sent = rustix::fs::sendfile(&self.stream, file, Some(&mut position), length)?;
+            let sent = platform::send_file(self.stream.as_fd(), file, slice.position, length)?;
             if sent == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(sent) }
         })
     }

@@ -1,17 +1,18 @@
 //! The operating system's files.
 
 use std::fs::{self, DirBuilder, File, OpenOptions};
-use std::io::{self, IoSlice, IoSliceMut, Read, Seek, SeekFrom};
+use std::io::{self, IoSlice, Read, Seek, SeekFrom};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use rustix::fs::{FallocateFlags, FlockOperation};
-use rustix::io::{Errno, ReadWriteFlags};
+use rustix::fs::FlockOperation;
+use rustix::io::Errno;
 
 use super::{Disk, DiskFile, Entry, MappedFile, Space};
+use crate::platform;
 
 /// Files as the operating system has them.
 #[derive(Debug, Clone, Copy, Default)]
@@ -86,7 +87,7 @@ impl Disk for RealDisk {
     }
 
     fn sync_all(&self, path: &Path) -> io::Result<()> {
-        Ok(rustix::fs::syncfs(File::open(path)?)?)
+        platform::sync_tree(path)
     }
 
     fn space(&self, path: &Path) -> io::Result<Space> {
@@ -196,12 +197,7 @@ impl DiskFile for RealFile {
     }
 
     fn read_cached_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        let mut parts = [IoSliceMut::new(buffer)];
-        match rustix::io::preadv2(&self.0, &mut parts, offset, ReadWriteFlags::NOWAIT) {
-            Ok(read) => Ok(read),
-            Err(error) if lacks_nowait(error) => Err(io::ErrorKind::WouldBlock.into()),
-            Err(error) => Err(error.into()),
-        }
+        platform::read_cached_at(&self.0, offset, buffer)
     }
 
     fn sync(&self) -> io::Result<()> {
@@ -209,7 +205,7 @@ impl DiskFile for RealFile {
     }
 
     fn sync_file_system(&self) -> io::Result<()> {
-        Ok(rustix::fs::syncfs(&self.0)?)
+        platform::sync_file_system(&self.0)
     }
 
     fn grow(&self, length: u64) -> io::Result<()> {
@@ -218,11 +214,7 @@ impl DiskFile for RealFile {
         if length <= from {
             return Ok(());
         }
-        match rustix::fs::fallocate(&self.0, FallocateFlags::empty(), from, length - from) {
-            // File systems without it grow by writing, which is only slower.
-            Err(Errno::OPNOTSUPP) => Ok(()),
-            other => Ok(other?),
-        }
+        platform::preallocate(&self.0, from, length - from)
     }
 
     fn truncate(&self, length: u64) -> io::Result<()> {
@@ -239,24 +231,5 @@ impl DiskFile for RealFile {
 
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {
         Some(self.0.as_fd())
-    }
-}
-
-/// Whether an error says that there is no reading without waiting: a file system without the flag (overlayfs, network
-/// ones), or a kernel that has not the call (an emulator, a sandbox). Reads there always may wait.
-fn lacks_nowait(error: Errno) -> bool {
-    matches!(error, Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn where_nothing_is_read_without_waiting_reads_wait() {
-        for errno in [Errno::OPNOTSUPP, Errno::NOSYS, Errno::INVAL] {
-            assert!(lacks_nowait(errno), "{errno}");
-        }
-        assert!(!lacks_nowait(Errno::IO));
     }
 }

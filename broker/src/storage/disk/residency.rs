@@ -6,11 +6,9 @@
 //! all the same; then a wait is one for a read of that size.
 
 use std::io;
-use std::num::NonZeroU64;
-
-use rustix::fs::{Advice, fadvise};
 
 use super::DiskFile;
+use crate::platform;
 
 /// Distance of the probes, in bytes.
 pub(crate) const PROBE_BYTES: usize = 128 << 10;
@@ -42,7 +40,7 @@ pub(crate) fn length_in_memory(file: &dyn DiskFile, position: u64, length: usize
 /// request keeps the caller for a while: 5 MiB took 0.5 ms.
 pub(crate) fn read_ahead(file: &dyn DiskFile, position: u64, length: u64) {
     if let Some(descriptor) = file.descriptor() {
-        let _ = fadvise(descriptor, position, NonZeroU64::new(length), Advice::WillNeed);
+        platform::read_ahead(descriptor, position, length);
     }
 }
 

@@ -11,7 +11,7 @@ use tokio_rustls::TlsConnector;
 use super::WalsenderError;
 use crate::causes;
 use crate::postgres::tls::{TlsMode, end_point, explain, no_tls};
-use crate::postgres::url::{KEEPALIVE_IDLE, PostgresUrl, TCP_USER_TIMEOUT};
+use crate::postgres::url::{KEEPALIVE_IDLE, PostgresUrl};
 
 /// SSLRequest: its length and 1234.5679 (PostgreSQL documentation, 54.7 Message Formats).
 const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
@@ -60,5 +60,8 @@ fn keep_alive(tcp: &TcpStream) -> std::io::Result<()> {
     sockopt::set_socket_keepalive(tcp, true)?;
     sockopt::set_tcp_keepidle(tcp, KEEPALIVE_IDLE)?;
     sockopt::set_tcp_keepintvl(tcp, KEEPALIVE_IDLE)?;
-    Ok(sockopt::set_tcp_user_timeout(tcp, TCP_USER_TIMEOUT.as_millis() as u32)?)
+    // Elsewhere, unacknowledged data is bounded by the system's retransmission limit.
+    #[cfg(target_os = "linux")]
+    sockopt::set_tcp_user_timeout(tcp, crate::postgres::url::TCP_USER_TIMEOUT.as_millis() as u32)?;
+    Ok(())
 }
