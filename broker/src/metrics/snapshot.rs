@@ -130,7 +130,8 @@ pub struct GroupTopicSnapshot {
     pub topic: String,
     /// Partitions it has committed an offset of.
     pub partitions: usize,
-    /// Offsets between those and the high watermarks, added up.
+    /// Offsets between those and the high watermarks, added up. A partition counts 0 if only transaction markers and
+    /// aborted records are left.
     pub lag: u64,
 }
 

@@ -12,6 +12,14 @@ impl Partition {
         self.shared.metrics.fetched_bytes.add(bytes as u64);
     }
 
+    /// The lag of a consumer that has committed `offset`: 0 if only transaction markers and aborted records follow, and
+    /// otherwise the offsets up to the high watermark.
+    pub(crate) fn lag(&self, offset: i64) -> u64 {
+        let state = self.state.lock();
+        let offsets = state.high_watermark.offset.saturating_sub(offset).max(0).unsigned_abs();
+        if state.log.has_records_from(offset) { offsets } else { 0 }
+    }
+
     /// Adds its numbers to its topic's.
     pub(crate) fn add_to(&self, topic: &mut TopicSnapshot) {
         topic.fetched_bytes += self.fetched_bytes.load(Ordering::Relaxed);

@@ -204,8 +204,7 @@ fn group_snapshot(
     let topic = |(topic, offsets): (Arc<str>, Vec<(i32, i64)>)| {
         let held = topics.by_name(&topic);
         let lag = |(index, offset): &(i32, i64)| {
-            let end = held.and_then(|topic| topic.partition(*index)).map_or(0, |held| held.offsets().high_watermark);
-            end.saturating_sub(*offset).max(0).unsigned_abs()
+            held.and_then(|topic| topic.partition(*index)).map_or(0, |partition| partition.lag(*offset))
         };
         GroupTopicSnapshot { topic: topic.to_string(), partitions: offsets.len(), lag: offsets.iter().map(lag).sum() }
     };

@@ -30,6 +30,7 @@ impl Log {
         now_ms: i64,
     ) -> Result<Appended, LogError> {
         let header = self.write(batch, header, leader_epoch, now_ms)?;
+        self.record_end.note(&header);
         self.producers.note(&header);
         self.producers.touch(header.producer_id, now_ms);
         Ok(Appended { base_offset: header.base_offset, next_offset: self.next_offset() })
@@ -48,6 +49,7 @@ impl Log {
         now_ms: i64,
     ) -> Result<Appended, LogError> {
         let header = self.write(batch, header, leader_epoch, now_ms)?;
+        self.record_end.end_transaction(header.producer_id, marker.commit);
         if let Some(completed) = self.producers.note_marker(&header, marker) {
             self.note_completed(&completed).map_err(|source| self.failed(source))?;
         }

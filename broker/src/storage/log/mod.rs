@@ -18,6 +18,7 @@ pub(crate) mod format;
 mod index_file;
 mod lookup;
 mod producers;
+mod record_end;
 mod recovery;
 mod recovery_point;
 mod removal;
@@ -54,6 +55,7 @@ use compaction::progress::CompactionProgress;
 use dirty::DirtyFiles;
 use epochs::LeaderEpochs;
 use files::LogFiles;
+use record_end::RecordEnd;
 use recovery_point::RecoveryPoint;
 use removal::DeletedSegments;
 use snapshots::ProducerSnapshots;
@@ -91,6 +93,7 @@ pub(crate) struct Log {
     snapshots: ProducerSnapshots,
     deleted: DeletedSegments,
     compaction: CompactionProgress,
+    record_end: RecordEnd,
     /// The topic's id, written into the partition's directory when that is made.
     topic_id: Uuid,
     /// An append does not roll a segment smaller than this, whatever the settings say.
@@ -111,6 +114,7 @@ impl Log {
             snapshots: ProducerSnapshots::default(),
             deleted: DeletedSegments::default(),
             compaction: CompactionProgress::default(),
+            record_end: RecordEnd::default(),
             files,
             topic_id,
             roll_bytes_min: 0,
@@ -179,6 +183,11 @@ impl Log {
         let is_uncertain = self.deleted.may_return() || self.dirty.has_unsynced_name(first);
         let is_told = self.log_start_offset() > first || is_uncertain && self.log_start_offset() > 0;
         is_told.then_some(self.log_start_offset())
+    }
+
+    /// Whether there are records from `offset` on, other than transaction markers and aborted ones. Reads no file.
+    pub(crate) fn has_records_from(&self, offset: i64) -> bool {
+        self.record_end.offset() > offset.max(self.log_start_offset())
     }
 
     /// The offset the next record gets.

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::{Log, LogConfig, LogError, RecoveryPoint, Segments};
+use super::{Log, LogConfig, LogError, RecordEnd, RecoveryPoint, Segments};
 use crate::storage::disk::{OpenFiles, is_out_of_space};
 use directory::Found;
 use load::{SegmentLoader, Trust};
@@ -102,6 +102,7 @@ impl Log {
             log.begin_at(start, opening.now_ms)?;
         }
         log.replay(&found, &trust)?;
+        log.record_end = RecordEnd::find(&log.files, &log.segments);
         if !opening.clean && !log.segments.is_empty() {
             // Only Kafka's tools read this file.
             unless_full(log.write_metadata()).map_err(failed)?;

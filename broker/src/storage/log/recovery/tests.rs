@@ -352,3 +352,47 @@ fn a_reader_finishes_with_a_segment_that_retention_deleted() {
     assert_eq!(slice.file.read_at(slice.position, &mut bytes).expect("reads"), slice.length);
     assert_eq!(BatchHeader::verify(&bytes).expect("whole").base_offset, 0);
 }
+
+fn commit(log: &mut Log, producer_id: i64) {
+    let marker = EndTransactionMarker { commit: true, coordinator_epoch: 0 };
+    let batch = control_batch(producer_id, 0, 0, marker);
+    log.append_marker(&batch, BatchHeader::verify(&batch).expect("is whole"), &marker, 0, 0).expect("appends");
+}
+
+#[test]
+fn markers_and_aborted_records_at_the_end_are_not_records_before_or_after_a_restart() {
+    // Letters append for that producer, capitals commit, `!` and `?` abort `a` and `b`, `.` is a plain record, `|` rolls.
+    let many_aborted = format!("aA{}!", "a".repeat(1000));
+    for (steps, end) in [
+        ("", 0),
+        ("..", 2),
+        ("aaA", 2),
+        ("aA|", 1),
+        ("a!", 0),
+        ("aAa!B", 1),
+        ("a.a|!|", 2),
+        ("abA?", 1),
+        ("abB!", 2),
+        ("aAb", 3),
+        (&many_aborted, 1),
+    ] {
+        let disk = SimulatedDisk::new();
+        let mut log = open(&disk, OPENING);
+        for step in steps.chars() {
+            let producer = if "aA!".contains(step) { 1 } else { 2 };
+            match step {
+                'a' | 'b' => _ = transactional(&mut log, producer, "k"),
+                'A' | 'B' => commit(&mut log, producer),
+                '!' | '?' => _ = abort(&mut log, producer),
+                '.' => _ = plain(&mut log, 0),
+                _ => log.roll(0).expect("rolls"),
+            }
+        }
+        let found = |log: &Log| (0..).find(|offset| !log.has_records_from(*offset));
+        assert_eq!(found(&log), Some(end), "{steps}");
+        assert_eq!(found(&open(&disk, OPENING)), Some(end), "{steps}, after a crash");
+        log.close().expect("closes");
+        let stopped = Opening { clean: true, recovery_point: log.recovery_point(), ..OPENING };
+        assert_eq!(found(&open(&disk, stopped)), Some(end), "{steps}, after a clean stop");
+    }
+}
