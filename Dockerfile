@@ -14,14 +14,16 @@
 # libraries those are linked to and the authorities of the web; no shell.
 
 FROM rust:1.95-bookworm AS build
+# A Cargo profile. `demo` builds much sooner and runs much slower; docker-compose.yml uses it.
+ARG PROFILE=release
 WORKDIR /src
 COPY . .
 # The caches keep the registry and what is compiled from one build to the next; the binaries are copied out of them.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target,sharing=locked \
-    cargo build --release --locked --package pillion --package pillion-saga \
- && mkdir -p /image/data && bash deploy/image-root.sh /image/pillion target/release/pillion \
- && bash deploy/image-root.sh /image/saga target/release/shop
+    cargo build --profile "$PROFILE" --locked --package pillion --package pillion-saga \
+ && mkdir -p /image/data && bash deploy/image-root.sh /image/pillion "target/$PROFILE/pillion" \
+ && bash deploy/image-root.sh /image/saga "target/$PROFILE/shop"
 
 FROM scratch AS saga
 COPY --from=build /image/saga/ /

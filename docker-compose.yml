@@ -97,7 +97,7 @@ services:
 
   pillion:
     image: pillion
-    build: { context: . }
+    build: { context: ., args: { PROFILE: "${PILLION_BUILD_PROFILE:-demo}" } }
     # One broker, two ways in: containers are told to come to pillion:9092, this machine to 127.0.0.1:9092. Four
     # connectors, one for each outbox; BROKER sends what they publish elsewhere.
     command:
@@ -171,7 +171,7 @@ services:
   # What a browser talks to.
   storefront:
     <<: *service
-    build: { context: ., target: saga }
+    build: { context: ., target: saga, args: { PROFILE: "${PILLION_BUILD_PROFILE:-demo}" } }
     command: [storefront]
     environment:
       <<: *service-environment

@@ -16,7 +16,6 @@ mod demo;
 mod embedded_postgres;
 mod http_exchange;
 mod initial_topics;
-mod loaded_code;
 mod reloading;
 mod sidecar;
 mod signals;

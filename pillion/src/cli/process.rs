@@ -6,7 +6,6 @@ use anyhow::{Context, Result};
 use pillion_trace_context::telemetry::{LogFormat, TelemetrySettings, init_with};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::loaded_code;
 use crate::reloading::log_level;
 
 /// Fewest and most worker threads. One worker would let a slow disk or a long answer stop every other connection; more
@@ -69,11 +68,7 @@ fn run_boxed(
     adjust(&mut settings);
     // Kept until everything has ended, so that the last spans leave.
     let _telemetry = init_with(&settings)?;
-    let event_loop = event_loop()?;
-    if kind == Kind::Service {
-        event_loop.spawn(loaded_code::release_after_start());
-    }
-    event_loop.block_on(work)
+    event_loop()?.block_on(work)
 }
 
 fn event_loop() -> Result<Runtime> {

@@ -9,10 +9,6 @@ use crate::workspace::{File, assert_exceptions_are_needed, assert_none, rust_fil
 const UNSAFE_FILES: &[(&str, &str)] = &[
     ("broker/src/storage/disk/mapped.rs", "memory of a file is unsafe in itself: the file must not change under it"),
     ("pillion/src/allocator.rs", "mallopt is a C function without a safe wrapper"),
-    (
-        "pillion/src/loaded_code.rs",
-        "unmapping what a program runs on is unsafe in itself: its bytes must be the file's",
-    ),
 ];
 
 /// Tests that may sleep outside a loop that looks at a condition, each with its reason.
