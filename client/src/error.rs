@@ -23,7 +23,7 @@ pub enum ClientError {
     Certificates(#[from] CertificateError),
     /// No bootstrap server answered in time.
     #[error(
-        "none of the bootstrap servers {servers} answered within {waited:?}; check the address and that a broker runs there"
+        "none of the bootstrap servers {servers} responded within {waited:?}; check the address and that a broker is running there"
     )]
     NoBootstrapServer {
         /// The servers tried, separated by commas.
@@ -38,7 +38,7 @@ pub enum ClientError {
     #[error(transparent)]
     Connection(#[from] ConnectionError),
     /// The broker answered with an error.
-    #[error("{api} was answered with {code}{}", detail(.message))]
+    #[error("{api} failed with {code}{}", detail(.message))]
     Broker {
         /// The API asked.
         api: &'static str,
@@ -48,7 +48,7 @@ pub enum ClientError {
         message: Option<String>,
     },
     /// The topic does not exist, or not yet.
-    #[error("topic {topic} is not known to the cluster; create it, or let the broker create topics")]
+    #[error("topic {topic} does not exist; create it, or enable automatic topic creation on the broker")]
     UnknownTopic {
         /// The topic's name.
         topic: String,
@@ -72,7 +72,9 @@ pub enum ClientError {
         offset: i64,
     },
     /// The log was cut back below the position and has other records there now (KIP-320).
-    #[error("log of {topic}-{partition} was truncated to {end_offset}, below the position {offset}; seek to go on")]
+    #[error(
+        "the log of {topic}-{partition} was truncated to offset {end_offset}, before the consumer's position {offset}; seek to a valid offset to continue"
+    )]
     LogTruncated {
         /// The topic's name.
         topic: String,
@@ -84,7 +86,7 @@ pub enum ClientError {
         end_offset: i64,
     },
     /// A fetched batch is damaged.
-    #[error("batch at offset {offset} of {topic}-{partition} cannot be read")]
+    #[error("the batch at offset {offset} of {topic}-{partition} cannot be read")]
     Records {
         /// The topic's name.
         topic: String,
@@ -108,7 +110,7 @@ pub enum ClientError {
         source: Option<Box<ClientError>>,
     },
     /// The client was shut down.
-    #[error("client is shut down")]
+    #[error("the client is shut down")]
     Closed,
 }
 

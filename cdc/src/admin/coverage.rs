@@ -45,20 +45,20 @@ pub enum PruneError {
     Control(#[from] ControlError),
     /// There is no slot to say what is published.
     #[error(
-        "replication slot {0} does not exist, so nothing says what is published: name the right one, or run `pillion outbox init`"
+        "replication slot {0} does not exist, so it is unknown which rows are published. Check slot.name, or run `pillion outbox init`"
     )]
     NoSlot(String),
     /// The slot will never say it.
     #[error(
-        "replication slot {0} is invalidated, so nothing says what is published; `pillion doctor` says how to go on"
+        "replication slot {0} is invalidated, so it is unknown which rows are published. Run `pillion doctor` for the recovery steps"
     )]
     SlotLost(String),
     /// The slot's position says nothing of these tables.
-    #[error("nothing is removed, for the slot does not say what is published of these tables: {0}")]
+    #[error("the slot does not show which rows of these tables are published, so nothing was removed: {0}")]
     NotReplicated(Box<CheckFailure>),
     /// The connector did not catch up.
     #[error(
-        "nothing is removed: slot {slot} is confirmed up to {confirmed}, {bytes} bytes short of {needed}, and the connector did not catch up in {} s; is one running? (`pillion outbox status`)",
+        "the connector did not catch up within {} s, so nothing was removed: slot {slot} is confirmed up to {confirmed}, {bytes} bytes short of {needed}. Check that the connector is running with `pillion outbox status`",
         waited.as_secs()
     )]
     Behind {
@@ -78,12 +78,12 @@ pub enum PruneError {
     NoRowTime(#[from] NoRowTime),
     /// The cluster, which says what is published of a polled table, cannot be asked.
     #[error(
-        "nothing is removed: what is published of a polled table, its progress record in the cluster says, and that cannot be read ({0}); check bootstrap.servers"
+        "the progress record cannot be read ({0}), so nothing was removed. With source.mode=polling, only that record shows which rows are published. Check bootstrap.servers"
     )]
     Cluster(String),
     /// A polled table of which nothing was published.
     #[error(
-        "nothing is removed: topic {topic} has no progress record, so nothing says what is published; has the connector run, with this slot.name and these brokers?"
+        "topic {topic} has no progress record, so it is unknown which rows are published and nothing was removed. Check that the connector has run with this slot.name and these brokers"
     )]
     NoProgress {
         /// The topic.
@@ -91,7 +91,7 @@ pub enum PruneError {
     },
     /// A progress record that is not of this database as it is now.
     #[error(
-        "nothing is removed: the progress record is {0}; start the connector, which says how to go on (`pillion doctor`)"
+        "the progress record is {0}, so nothing was removed. Start the connector or run `pillion doctor` for the recovery steps"
     )]
     OtherHistory(&'static str),
 }
@@ -157,7 +157,7 @@ impl Coverage {
         let progress =
             progress.ok_or_else(|| PruneError::NoProgress { topic: config.kafka.progress_topic(&source) })?;
         if progress.timeline != identity::identify(control).await?.timeline {
-            return Err(PruneError::OtherHistory("of another timeline of the database"));
+            return Err(PruneError::OtherHistory("from another timeline of the database"));
         }
         Coverage::of_progress(control, config, &progress).await
     }
@@ -191,10 +191,12 @@ pub(crate) async fn confirmed(control: &Control, slot: &str) -> Result<Lsn, Prun
 /// Which rows `progress` says are published, seen from the next transaction's id. Pure.
 fn seen(progress: &Progress, next: u64, column: Option<&str>) -> Result<String, PruneError> {
     let window = progress.snapshot.as_deref().and_then(|text| Window::parse(text).ok());
-    let window = window.ok_or(PruneError::OtherHistory("not one of polling"))?;
+    let window = window.ok_or(PruneError::OtherHistory("not from a polling connector"))?;
     let seen = if progress.end_lsn > window.position() { &window.after } else { &window.before };
     if seen.horizon > next {
-        return Err(PruneError::OtherHistory("ahead of the database, which was restored or failed over with a loss"));
+        return Err(PruneError::OtherHistory(
+            "ahead of the database, which was restored or lost commits in a failover",
+        ));
     }
     let column = window.origin.as_ref().map_or(column, |origin| origin.column.as_deref());
     Ok(seen.condition(&TransactionIds::new(column, next)))

@@ -61,16 +61,18 @@ pub struct Emitted {
 #[derive(Debug, Error)]
 pub enum WriteBackError {
     /// The record is no dead letter.
-    #[error("the record is no dead letter of the connector's")]
+    #[error("the record is not a dead letter written by the connector")]
     NotADeadLetter(#[from] serde_json::Error),
     /// It has neither a row nor a message.
     #[error("the dead letter has no row")]
     NoRow,
     /// Its table is not one of the connector's.
-    #[error("{0} is none of the connector's tables (table.include.list)")]
+    #[error("{0} is not one of the connector's tables. Check table.include.list")]
     ForeignTable(String),
     /// Another connector's, whose database may have a table of the same name.
-    #[error("the row is of {is}, and this connector is {own}: replay it with the database and slot it came from")]
+    #[error(
+        "the dead letter came from {is}, but this connector is {own}. Replay it with the database and slot that it came from"
+    )]
     ForeignSource {
         /// Whose it is.
         is: String,
@@ -78,7 +80,7 @@ pub enum WriteBackError {
         own: String,
     },
     /// Parts of it were cut when it was written.
-    #[error("{} of the row {}; give the whole value with --column NAME=VALUE", .0.join(", "), if .0.len() == 1 { "was cut" } else { "were cut" })]
+    #[error("the row's {} {} in the dead letter. Pass the complete value with --column NAME=VALUE", .0.join(", "), if .0.len() == 1 { "was truncated" } else { "were truncated" })]
     Truncated(Vec<String>),
     /// A column that the row does not have.
     #[error("the row has no column {0}")]

@@ -21,7 +21,7 @@ pub(super) struct RowTime {
 /// Nothing says when the table's rows were written.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error(
-    "nothing says when the rows of {table} were written: add a column (ALTER TABLE {quoted} ADD COLUMN created_at timestamptz NOT NULL DEFAULT now()), name one with table.field.event.timestamp, or set track_commit_timestamp = on, restart Postgres, and wait for the rows from then on",
+    "table {table} does not record when its rows were written. Add a column (ALTER TABLE {quoted} ADD COLUMN created_at timestamptz NOT NULL DEFAULT now()), or name an existing one in table.field.event.timestamp. Alternatively, set track_commit_timestamp = on and restart PostgreSQL, which covers only rows written afterwards",
     quoted = table.quoted()
 )]
 pub struct NoRowTime {

@@ -78,7 +78,8 @@ impl KafkaOptions {
         let is_prefix = is_topic_name(prefix)
             && prefix.len() <= PREFIX_LENGTH_MAX
             && !prefix.ends_with(|character: char| character.is_ascii_digit());
-        let expected = "expected 1 to 150 of a-z A-Z 0-9 . _ - that do not end in a digit, such as pillion-progress-";
+        let expected =
+            "expected 1 to 150 characters from a-z A-Z 0-9 . _ -, not ending in a digit, such as pillion-progress-";
         require(is_prefix, PROGRESS_TOPIC_PREFIX, prefix, expected);
         if let Some(bytes) = self.max_request_size {
             require(bytes >= REQUEST_BYTES_MIN, MAX_REQUEST_SIZE, &bytes, "expected 65536 or more");

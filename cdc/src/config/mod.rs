@@ -262,27 +262,32 @@ impl ConnectorConfig {
                 errors.push(ConfigError::Value { name, value: value.to_string(), reason: reason.to_owned() });
             }
         };
-        require(is_slot_name(&self.slot), "slot.name", &self.slot, "expected 1 to 63 of a-z 0-9 _");
+        require(is_slot_name(&self.slot), "slot.name", &self.slot, "expected 1 to 63 characters from a-z 0-9 _");
         let publication = &self.publication;
         let is_name = (1..=IDENTIFIER_LENGTH_MAX).contains(&publication.len()) && !publication.contains('\0');
         require(is_name, "publication.name", publication, "expected 1 to 63 bytes");
-        require(!self.tables.is_empty(), "table.include.list", &"", "name one outbox table or more");
+        require(!self.tables.is_empty(), "table.include.list", &"", "expected at least one outbox table");
         let servers = &self.bootstrap_servers;
         let are_named = !servers.is_empty() && servers.iter().all(|server| !server.is_empty());
-        require(are_named, "bootstrap.servers", &servers.join(","), "expected host:port, or several with commas");
+        require(are_named, "bootstrap.servers", &servers.join(","), "expected a comma-separated list of host:port");
         require(
             is_topic_name(&self.dead_letter_topic),
             "dead.letter.topic",
             &self.dead_letter_topic,
-            "expected 1 to 249 of a-z A-Z 0-9 . _ -",
+            "expected 1 to 249 characters from a-z A-Z 0-9 . _ -",
         );
         if let Some(start) = self.slot_start_lsn {
             // Without a progress record nothing would say that it was needed once only.
             let is_exact = self.delivery == Delivery::ExactlyOnce;
-            require(is_exact, "slot.start.lsn", &start, "needs delivery=exactly-once");
+            require(is_exact, "slot.start.lsn", &start, "requires delivery=exactly-once");
             let source = &self.source_options;
             let is_streamed = source.mode == SourceMode::Replication && source.snapshot != SnapshotMode::Initial;
-            require(is_streamed, "slot.start.lsn", &start, "goes with neither polling nor snapshot=initial");
+            require(
+                is_streamed,
+                "slot.start.lsn",
+                &start,
+                "cannot be combined with source.mode=polling or snapshot=initial",
+            );
         }
         let interval = self.commit_interval.as_millis();
         require(interval <= 10, "commit.interval.ms", &interval.to_string(), "expected 0 to 10");
@@ -324,7 +329,7 @@ fn position(name: &'static str, value: &str) -> Result<Lsn, ConfigError> {
     parsed.ok_or_else(|| ConfigError::Value {
         name,
         value: value.to_owned(),
-        reason: "expected a position in the log, like 0/DA6B708 or 229029640".to_owned(),
+        reason: "expected a WAL position, such as 0/DA6B708 or 229029640".to_owned(),
     })
 }
 

@@ -114,7 +114,7 @@ impl SourceOptions {
         for (name, column) in columns {
             let Some(column) = column else { continue };
             let is_name = (1..=IDENTIFIER_LENGTH_MAX).contains(&column.len()) && !column.contains('\0');
-            require(is_name, name, column, "expected a column's name, 1 to 63 bytes");
+            require(is_name, name, column, "expected a column name of 1 to 63 bytes");
         }
         problems
     }

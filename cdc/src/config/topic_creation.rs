@@ -53,10 +53,12 @@ pub enum TopicCreationError {
         setting: String,
     },
     /// A group that no topic would be made by.
-    #[error("topic.creation.groups names {0}, but topic.creation.{0}.include does not say which topics")]
+    #[error(
+        "topic.creation.groups names {0}, but topic.creation.{0}.include is not set. Set it to the topics of the group"
+    )]
     NoInclude(String),
     /// Names that would be taken for something else.
-    #[error("topic.creation.groups: `{0}` cannot be a group's name; expected letters, digits, - and _, not `default`")]
+    #[error("topic.creation.groups: `{0}` is not a valid group name; expected letters, digits, - and _, not `default`")]
     GroupName(String),
 }
 

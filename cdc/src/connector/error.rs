@@ -17,14 +17,14 @@ use crate::source::ReplicationError;
 #[derive(Debug, Error)]
 pub enum ConnectorError {
     /// The configuration.
-    #[error("the connector's configuration cannot be used: {}", list(.0))]
+    #[error("invalid connector configuration: {}", list(.0))]
     Config(Vec<ConfigError>),
     /// The database is not set up for it.
     #[error("the database is not ready: {}", list(.0))]
     Checks(Vec<CheckFailure>),
     /// Postgres says no for good.
-    #[error("Postgres cannot be replicated from")]
-    Postgres(#[source] Box<dyn Error + Send + Sync>),
+    #[error(transparent)]
+    Postgres(Box<dyn Error + Send + Sync>),
     /// The broker says no for good.
     #[error("records cannot be published{}", at(.position.as_ref()))]
     Broker {
@@ -40,18 +40,18 @@ pub enum ConnectorError {
     /// A row no record can be made of or that the broker refuses, and `on.error` is `stop`. Rows before it are
     /// published and confirmed.
     #[error(
-        "{position} cannot be published. Set on.error=dead-letter to move such rows to the dead-letter topic, or on.error=skip to drop them, or change the setting that refuses it. Editing or deleting the row does not help: the stream reads it as it was inserted. The cause"
+        "{position} cannot be published: {}. Change the setting that rejects the row, or set on.error=dead-letter to move such rows to the dead-letter topic, or on.error=skip to drop them. Editing or deleting the row does not help, because the stream reads it as it was inserted",
+        crate::causes::text(.reason.as_ref())
     )]
     Row {
         /// Which.
         position: RowPosition,
         /// Why.
-        #[source]
         reason: Box<dyn Error + Send + Sync>,
     },
     /// An UPDATE or TRUNCATE, and `table.op.invalid.behavior` is `fatal`.
     #[error(
-        "{operation} on outbox table {table}: table.op.invalid.behavior is fatal; publish inserts only (ALTER PUBLICATION … SET (publish = 'insert'))"
+        "{operation} on outbox table {table} stopped the connector because table.op.invalid.behavior is fatal. Publish inserts only (ALTER PUBLICATION … SET (publish = 'insert'))"
     )]
     InvalidOperation {
         /// The table.
@@ -60,18 +60,18 @@ pub enum ConnectorError {
         operation: &'static str,
     },
     /// Slot, server and progress contradict each other.
-    #[error("the connector cannot tell where to begin: {0}")]
+    #[error("{0}")]
     Start(StartError),
     /// The slot sends other rows than were published from the same positions.
     #[error(
-        "{0}: if the tables or message.prefix were just changed, run once more with the former ones; else the database was restored to another history; check what the events it has lost caused, then start once with --accept-timeline (accept.timeline=true) to go on from the slot's position: what was committed since is published, again if it was before"
+        "{0}. If the tables or message.prefix were just changed, run once more with the previous settings. Otherwise the database was restored and its history has diverged: check the effects of the events that it lost, then start once with --accept-timeline (accept.timeline=true) to resume from the slot's position. Everything committed after that position is published, possibly for a second time"
     )]
     OtherHistory(Divergence),
     /// Its thread could not be started, or broke off.
     #[error("the connector's thread {0}")]
     Thread(String),
     /// Postgres sent what it never should.
-    #[error("unexpected message from Postgres: {0}")]
+    #[error("unexpected message from PostgreSQL: {0}")]
     Protocol(String),
 }
 
@@ -83,7 +83,7 @@ impl From<StartError> for ConnectorError {
 }
 
 fn at(position: Option<&RowPosition>) -> String {
-    position.map_or_else(String::new, |position| format!(", from {position} on"))
+    position.map_or_else(String::new, |position| format!(", starting at {position}"))
 }
 
 fn list<E: Error>(errors: &[E]) -> String {

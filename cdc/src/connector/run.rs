@@ -201,7 +201,7 @@ impl<S: ReplicationSource, C: Cluster> Engine<S, C> {
         match ended {
             Ended::Cancelled => return Ok(false),
             Ended::Fatal(ConnectorError::OtherHistory(divergence)) if self.config.accept_timeline => {
-                tracing::warn!("{divergence}: going on from the slot's position (accept.timeline=true)");
+                tracing::warn!("{divergence}; resuming from the slot's position (accept.timeline=true)");
                 self.diverged = Some(committed);
             }
             Ended::Fatal(error) => return Err(error),
@@ -334,8 +334,8 @@ impl<S: ReplicationSource, C: Cluster> Engine<S, C> {
             connected = &mut connecting => return Some(connected),
             () = tokio::time::sleep(SILENCE_MAX), if !self.broker.has_said() => {}
         }
-        tracing::warn!(servers = self.config.bootstrap_servers.join(","), "the broker has not answered yet");
-        self.config.status.set_error("the broker has not answered yet");
+        tracing::warn!(servers = self.config.bootstrap_servers.join(","), "the broker has not responded yet");
+        self.config.status.set_error("the broker has not responded yet");
         tokio::select! {
             () = self.cancelled.cancelled() => None,
             connected = connecting => Some(connected),

@@ -28,7 +28,7 @@ pub(crate) fn start_position(
     if let Some(was) = other_system {
         let confirmed = server.slot.confirmed;
         if choices.adopt_slot || choices.accept_timeline {
-            tracing::warn!(was, %confirmed, "the slot's name was another database system's: going on from the slot, as allowed");
+            tracing::warn!(was, %confirmed, "another database system used this slot name before; resuming from the slot's position because adopt.slot or accept.timeline is set");
             return Ok(Progress::up_to(server, confirmed));
         }
         return Err(StartError::System { was: was.to_owned(), is: server.system_id.clone(), confirmed });

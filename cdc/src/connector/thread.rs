@@ -28,7 +28,7 @@ async fn attempt(config: ConnectorConfig, cancelled: &CancellationToken) -> Resu
     let cancelled = cancelled.child_token();
     let _cancels = cancelled.clone().drop_guard();
     let end = start(config, cancelled)?;
-    end.await.unwrap_or_else(|_| Err(ConnectorError::Thread("broke off; its panic is in the log".to_owned())))
+    end.await.unwrap_or_else(|_| Err(ConnectorError::Thread("panicked; see the log for details".to_owned())))
 }
 
 /// Not `async`: so the connector is compiled with this crate, and as that is optimised, not with whoever awaits it.

@@ -64,7 +64,7 @@ impl Waiting {
             return done;
         }
         if !self.has_said() {
-            self.failed(format!("it has not answered for {} s", silence.as_secs()));
+            self.failed(format!("no response for {} s", silence.as_secs()));
         }
         doing.await
     }
@@ -78,7 +78,7 @@ impl Waiting {
     /// hurry.
     pub(super) fn recovered(&mut self) {
         if !std::mem::take(&mut self.said).is_empty() {
-            tracing::info!("{} is back", self.what);
+            tracing::info!("{} is available again", self.what);
         }
     }
 }

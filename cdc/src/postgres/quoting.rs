@@ -47,7 +47,7 @@ pub struct TableName {
 
 /// A text that is not `schema.table`.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("`{0}` is not a table name: expected schema.table, or table for one in the schema public")]
+#[error("`{0}` is not a table name: expected schema.table, or just the table name for the public schema")]
 pub struct TableNameError(String);
 
 impl TableName {

@@ -8,32 +8,35 @@ pub(crate) fn hint(reason: &str) -> &'static str {
     let hints: [(&[&str], &str); 12] = [
         (
             &["no pg_hba.conf entry for replication connection"],
-            "; the server takes this for physical replication: a pooler or proxy is in the way; connect to Postgres directly, or set source.mode=polling, which works through a pooler",
+            "; the server received a physical replication request, which means that a pooler or proxy is in between. Connect to PostgreSQL directly, or set source.mode=polling, which works through a pooler",
         ),
         (
             &["pg_hba.conf", "no encryption"],
-            "; let the role in with a `host` line of pg_hba.conf, or, if there is a `hostssl` line, encrypt with sslmode=require or verify-full",
+            "; add a `host` line for the role to pg_hba.conf, or, if it has a `hostssl` line, connect with sslmode=require or verify-full",
         ),
         (
             &["pg_hba.conf"],
-            "; let the role in with a `host` or `hostssl` line of pg_hba.conf for the database (a logical slot needs no `replication` line), and reload the server",
+            "; add a `host` or `hostssl` line for the role and the database to pg_hba.conf (a logical slot needs no `replication` line), and reload the server",
         ),
-        (&["connection requires a valid client certificate"], "; name the role's certificate with sslcert and sslkey"),
+        (
+            &["connection requires a valid client certificate"],
+            "; set sslcert and sslkey to the role's client certificate and key",
+        ),
         (
             &["certificate authentication failed"],
-            "; name a certificate with sslcert and sslkey whose common name is the role's, or map it in pg_ident.conf",
+            "; set sslcert and sslkey to a certificate whose common name is the role name, or map the name in pg_ident.conf",
         ),
         (
             &["unsupported startup parameter"],
-            "; a connection pooler (PgBouncer) is in the way and does not forward replication; connect to Postgres directly, or set source.mode=polling, which works through a pooler",
+            "; a connection pooler (PgBouncer) does not forward replication connections. Connect to PostgreSQL directly, or set source.mode=polling, which works through a pooler",
         ),
         (
             &["replication connections are not supported"],
-            "; a connection pooler is in the way; connect to Postgres directly, or set source.mode=polling, which works through a pooler",
+            "; the address belongs to a connection pooler. Connect to PostgreSQL directly, or set source.mode=polling, which works through a pooler",
         ),
         (
             &["password authentication failed"],
-            "; check user and password of postgres.url, PGPASSWORD or the password file",
+            "; check the user and password in postgres.url, PGPASSWORD or the password file",
         ),
         (
             &["must be superuser", "replication role"],
@@ -45,11 +48,11 @@ pub(crate) fn hint(reason: &str) -> &'static str {
         ),
         (
             &["publication", "does not exist"],
-            "; the slot reads as of the time of each change, when the publication was not there: run `pillion outbox init`, and if this goes on, drop the slot and let init make a new one. Rows committed without the publication are published by `pillion outbox republish`",
+            "; the slot contains changes from a time when the publication did not exist. Run `pillion outbox init`. If the error persists, drop the slot and run init again to recreate it. Then use `pillion outbox republish` to publish the rows that were committed without the publication",
         ),
         (
             &["can no longer", "replication slot"],
-            "; the slot is invalidated: drop it, run `pillion outbox init`, and publish what consumers miss with `pillion outbox republish`",
+            "; the slot is invalidated. Drop it, run `pillion outbox init`, and publish the missing events with `pillion outbox republish`",
         ),
     ];
     let fits = |words: &[&str]| words.iter().all(|word| reason.contains(word));

@@ -56,7 +56,9 @@ pub(crate) async fn identify(walsender: &mut Walsender) -> Result<ServerIdentity
     let answer = walsender.command("IDENTIFY_SYSTEM").await?;
     let read = || Some((answer.first()?.clone(), answer.get(1)?.parse().ok()?, answer.get(2)?.parse().ok()?));
     let Some((system_id, timeline, flush_lsn)) = read() else {
-        return Err(WalsenderError::Lost(format!("the server identifies itself as {answer:?}").into()));
+        return Err(WalsenderError::Lost(
+            format!("the server returned an unexpected identification: {answer:?}").into(),
+        ));
     };
     // The first timeline has no history file.
     let ancestors = Some(match timeline {

@@ -49,7 +49,7 @@ pub(crate) fn warnings(catalog: &Catalog, options: &RouterOptions) -> Vec<String
             && !PAYLOAD_TYPES.contains(&column.type_id)
         {
             warnings.push(format!(
-                "column {} of table {table} is {type_name}: a payload is jsonb, json, text or bytea; this is sent as Postgres prints it",
+                "column {} of table {table} is {type_name}, so the payload is sent in PostgreSQL's text format. A payload column is normally jsonb, json, text or bytea",
                 column.name
             ));
         }
@@ -58,7 +58,7 @@ pub(crate) fn warnings(catalog: &Catalog, options: &RouterOptions) -> Vec<String
             && SHORT_TYPES.contains(&column.type_id)
         {
             warnings.push(format!(
-                "column {} of table {table} is {type_name}: a tracestate can be longer, and then the insert fails: run `ALTER TABLE {} ALTER COLUMN {} TYPE text`",
+                "column {} of table {table} is {type_name}, so an insert with a longer tracestate fails. Run `ALTER TABLE {} ALTER COLUMN {} TYPE text`",
                 column.name,
                 table.quoted(),
                 identifier(&column.name),

@@ -12,7 +12,7 @@ use crate::router::LayoutError;
 pub enum CheckFailure {
     /// The server does not write what logical decoding needs.
     #[error(
-        "wal_level is {found}: run `ALTER SYSTEM SET wal_level = logical` and restart Postgres (on RDS and Aurora: rds.logical_replication = 1, on Cloud SQL: cloudsql.logical_decoding = on)"
+        "wal_level is {found}, but logical replication requires logical. Run `ALTER SYSTEM SET wal_level = logical` and restart PostgreSQL (on RDS and Aurora, set rds.logical_replication = 1; on Cloud SQL, set cloudsql.logical_decoding = on)"
     )]
     WalLevel {
         /// Its value.
@@ -20,7 +20,7 @@ pub enum CheckFailure {
     },
     /// The role may not replicate.
     #[error(
-        "role {role} may not replicate: run `ALTER ROLE {quoted} REPLICATION` as a superuser (on Cloud SQL as a member of cloudsqlsuperuser, on Azure of azure_pg_admin; on RDS and Aurora: `GRANT rds_replication TO {quoted}`)",
+        "role {role} lacks the replication privilege. Run `ALTER ROLE {quoted} REPLICATION` as a superuser (on Cloud SQL as a member of cloudsqlsuperuser, on Azure as a member of azure_pg_admin; on RDS and Aurora, run `GRANT rds_replication TO {quoted}`)",
         quoted = identifier(role)
     )]
     Role {
@@ -29,21 +29,21 @@ pub enum CheckFailure {
     },
     /// There is no such publication.
     #[error(
-        "publication {name} does not exist: run `pillion outbox init`, or name the right one; rows committed while it was gone may be missing in the stream, `pillion outbox republish` publishes them"
+        "publication {name} does not exist. Run `pillion outbox init`, or correct publication.name. Rows committed without the publication may be missing from the stream; publish them with `pillion outbox republish`"
     )]
     NoPublication {
         /// Its name.
         name: String,
     },
     /// It does not publish inserts.
-    #[error("publication {name} leaves out inserts: run `ALTER PUBLICATION {quoted} SET (publish = 'insert')`", quoted = identifier(name))]
+    #[error("publication {name} does not publish inserts. Run `ALTER PUBLICATION {quoted} SET (publish = 'insert')`", quoted = identifier(name))]
     NoInserts {
         /// Its name.
         name: String,
     },
     /// A table does not exist.
     #[error(
-        "table {table} does not exist: if it was renamed or moved, put its new name into table.include.list; otherwise run `pillion outbox init`, which creates no table for a regular expression"
+        "table {table} does not exist. If it was renamed or moved, put its new name in table.include.list. Otherwise run `pillion outbox init` (which creates no table for a regular expression)"
     )]
     NoTable {
         /// Its name.
@@ -51,7 +51,7 @@ pub enum CheckFailure {
     },
     /// A table exists, and the publication leaves it out.
     #[error(
-        "table {table} is not in publication {publication}: run `ALTER PUBLICATION {quoted} ADD TABLE {quoted_table}`; rows committed while it was not are not in the stream: publish them with `pillion outbox republish`, or with `pillion outbox audit --repair` once the connector runs, before they are pruned",
+        "table {table} is not in publication {publication}. Run `ALTER PUBLICATION {quoted} ADD TABLE {quoted_table}`. Rows committed before that are not in the stream: before they are pruned, publish them with `pillion outbox republish`, or with `pillion outbox audit --repair` once the connector is running",
         quoted = identifier(publication),
         quoted_table = table.quoted()
     )]
@@ -63,7 +63,7 @@ pub enum CheckFailure {
     },
     /// An unlogged or foreign table holds outbox rows.
     #[error(
-        "table {table} holds rows of the outbox {outbox}, and is unlogged or foreign, so they are not in the WAL: run `ALTER TABLE {quoted} SET LOGGED`, or detach it; then publish its existing rows with `pillion outbox audit --repair`",
+        "table {table} holds rows of the outbox {outbox} but is unlogged or foreign, so they are not in the WAL. Run `ALTER TABLE {quoted} SET LOGGED`, or detach it. Then publish its existing rows with `pillion outbox audit --repair`",
         quoted = table.quoted()
     )]
     NotLogged {
@@ -74,7 +74,7 @@ pub enum CheckFailure {
     },
     /// A partition's rows are sent as rows of a parent that `table.include.list` does not select.
     #[error(
-        "publication {publication} sends the rows of partition {table} as rows of its parent: put the parent into table.include.list"
+        "publication {publication} sends the rows of partition {table} as rows of its parent. Put the parent in table.include.list"
     )]
     PublishedAsParent {
         /// The partition.
@@ -84,7 +84,7 @@ pub enum CheckFailure {
     },
     /// Row-level security would hide rows from a snapshot, polling or a command.
     #[error(
-        "row-level security may hide rows of table {table} from role {role}: run `ALTER ROLE {quoted} BYPASSRLS`, or `CREATE POLICY pillion ON {quoted_table} TO {quoted} USING (true)` if no restrictive policy applies to the role",
+        "row-level security may hide rows of table {table} from role {role}. Run `ALTER ROLE {quoted} BYPASSRLS`, or `CREATE POLICY pillion ON {quoted_table} TO {quoted} USING (true)` if no restrictive policy applies to the role",
         quoted = identifier(role),
         quoted_table = table.quoted()
     )]
@@ -96,7 +96,7 @@ pub enum CheckFailure {
     },
     /// The table has a column that the router needs, and the publication does not send it.
     #[error(
-        "publication {publication} does not send column `{}` of table {}, which {} names: add it to the publication's column list; a stored generated column is sent from PostgreSQL 18, with publish_generated_columns = stored",
+        "publication {publication} does not send column `{}` of table {}, which {} names. Add it to the publication's column list. A stored generated column requires PostgreSQL 18 and publish_generated_columns = stored",
         error.column, error.table, error.option
     )]
     ColumnNotPublished {
@@ -107,7 +107,7 @@ pub enum CheckFailure {
     },
     /// Not reported any more: partitions that are published under their own names belong to their parent's outbox.
     #[error(
-        "table {table} is partitioned and publication {publication} names its partitions: run `ALTER PUBLICATION {quoted} SET (publish_via_partition_root = true)`",
+        "table {table} is partitioned, but publication {publication} sends its rows under the partitions' names. Run `ALTER PUBLICATION {quoted} SET (publish_via_partition_root = true)`",
         quoted = identifier(publication)
     )]
     NotViaRoot {
@@ -118,14 +118,16 @@ pub enum CheckFailure {
     },
     /// There is no such slot.
     #[error(
-        "replication slot {name} does not exist: run `pillion outbox init`; rows committed before the slot is made are not published"
+        "replication slot {name} does not exist. Run `pillion outbox init`. Rows committed before the slot is created are not published"
     )]
     NoSlot {
         /// Its name.
         name: String,
     },
     /// The slot is for something else.
-    #[error("replication slot {name} is {found}, not a pgoutput slot of database {database}: name another slot")]
+    #[error(
+        "replication slot {name} is {found}, not a pgoutput slot of database {database}. Set slot.name to another name"
+    )]
     OtherSlot {
         /// Its name.
         name: String,
@@ -136,7 +138,7 @@ pub enum CheckFailure {
     },
     /// Postgres gave the slot up.
     #[error(
-        "replication slot {name} is invalidated ({cause}). Rows committed since {confirmed} are not in the stream any more: drop the slot with `SELECT pg_drop_replication_slot({quoted})`, run `pillion outbox init`, publish what consumers miss with `pillion outbox republish --from ID` (`pillion outbox status` shows the id of the last published event), and start once with --adopt-slot",
+        "replication slot {name} is invalidated ({cause}). Rows committed since {confirmed} are no longer in the stream. Drop the slot with `SELECT pg_drop_replication_slot({quoted})`, run `pillion outbox init`, publish the missing events with `pillion outbox republish --from ID` (`pillion outbox status` shows the id of the last published event), and start once with --adopt-slot",
         quoted = literal(name)
     )]
     SlotInvalidated {
@@ -149,7 +151,7 @@ pub enum CheckFailure {
     },
     /// A standby's copy of a slot.
     #[error(
-        "replication slot {name} is the copy that a standby keeps of its primary's: connect to the primary, or promote this server first"
+        "replication slot {name} is a standby's synchronized copy of the primary's slot. Connect to the primary, or promote this server first"
     )]
     SlotSynced {
         /// Its name.
@@ -157,7 +159,7 @@ pub enum CheckFailure {
     },
     /// The server has not the two replication slots free that it takes to make one.
     #[error(
-        "of the {limit} replication slots that the server may have, fewer than two are free, and it takes two to make one: raise max_replication_slots and restart Postgres, or drop one that nobody uses (SELECT slot_name FROM pg_replication_slots WHERE NOT active)"
+        "fewer than two of the server's {limit} replication slots are free, and creating a slot needs two. Raise max_replication_slots and restart PostgreSQL, or drop an unused slot (SELECT slot_name FROM pg_replication_slots WHERE NOT active)"
     )]
     NoFreeSlot {
         /// `max_replication_slots`.
@@ -165,7 +167,7 @@ pub enum CheckFailure {
     },
     /// Every replication session the server may have is taken.
     #[error(
-        "all {limit} replication sessions of the server are taken: raise max_wal_senders and restart Postgres, or end one (pg_stat_replication)"
+        "all {limit} WAL senders of the server are in use. Raise max_wal_senders and restart PostgreSQL, or end a replication session (see pg_stat_replication)"
     )]
     NoFreeSender {
         /// `max_wal_senders`.
@@ -173,7 +175,7 @@ pub enum CheckFailure {
     },
     /// A standby that cannot decode.
     #[error(
-        "the server is a standby of PostgreSQL {version}, which decodes nothing: connect to the primary (standbys can from version 16 on)"
+        "the server is a PostgreSQL {version} standby, and logical decoding on a standby requires version 16 or later. Connect to the primary"
     )]
     Standby {
         /// Its major version.
@@ -184,7 +186,7 @@ pub enum CheckFailure {
     Column(#[from] LayoutError),
     /// A table that polling, or a snapshot, may not read.
     #[error(
-        "role {role} may not read table {table}: run `GRANT USAGE ON SCHEMA {quoted_schema} TO {quoted}; GRANT SELECT ON {quoted_table} TO {quoted}`",
+        "role {role} lacks the privilege to read table {table}. Run `GRANT USAGE ON SCHEMA {quoted_schema} TO {quoted}; GRANT SELECT ON {quoted_table} TO {quoted}`",
         quoted = identifier(role),
         quoted_schema = identifier(&table.schema),
         quoted_table = table.quoted()
@@ -196,7 +198,7 @@ pub enum CheckFailure {
         role: String,
     },
     /// A table lacks a column that an option of polling's names.
-    #[error("table {table} has no column {column}, which {option} names: add it, or correct the option")]
+    #[error("table {table} has no column {column}, which {option} names. Add the column, or correct the setting")]
     NoColumn {
         /// The table.
         table: TableName,
@@ -206,7 +208,7 @@ pub enum CheckFailure {
         option: &'static str,
     },
     /// A column of a type that cannot be what an option says it is.
-    #[error("column {column} of table {table} is {found}, and {option} names it: expected {expected}")]
+    #[error("column {column} of table {table} is {found}, but {option} requires {expected}")]
     ColumnType {
         /// The table.
         table: TableName,

@@ -58,14 +58,14 @@ impl SlotState {
     /// Why it is lost, with the setting behind it.
     fn loss(&self) -> &'static str {
         match self.invalidation_reason.as_deref() {
-            Some("idle_timeout") => "nobody read from it for idle_replication_slot_timeout",
+            Some("idle_timeout") => "it was inactive for longer than idle_replication_slot_timeout",
             Some("rows_removed" | "wal_level_insufficient") => {
-                "the standby had to apply what its primary did: vacuum, or a lower wal_level"
+                "the standby replayed a conflicting vacuum or a lower wal_level from its primary"
             }
             None if self.is_conflicting => {
-                "the standby had to apply what its primary did: vacuum, or a lower wal_level"
+                "the standby replayed a conflicting vacuum or a lower wal_level from its primary"
             }
-            _ => "it held back more log than max_slot_wal_keep_size allows, and Postgres removed it",
+            _ => "it retained more WAL than max_slot_wal_keep_size allows, and PostgreSQL removed that WAL",
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::postgres::Lsn;
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Divergence {
     /// The last published row is another one now.
-    #[error("the last row was published with id {was}, and is {is} now")]
+    #[error("the last published row had id {was}, but the row at its position now has id {is}")]
     OtherEvent {
         /// Its id as the progress record has it.
         was: String,
@@ -23,10 +23,10 @@ pub enum Divergence {
         is: String,
     },
     /// It is not where it was: the transaction whose commit record starts here.
-    #[error("the last row that was published, committed at {0}, is not in the server's log")]
+    #[error("the last published row, committed at {0}, is not in the server's WAL")]
     Missing(Lsn),
     /// A transaction with rows, committed here, where there was none.
-    #[error("the server's log has rows committed at {0}, where it had none before")]
+    #[error("the server's WAL has rows committed at {0}, where it had none before")]
     Unpublished(Lsn),
 }
 

@@ -39,7 +39,7 @@ pub(crate) enum ReadingError {
         source: ClientError,
     },
     /// The cluster, asked where the topic ends.
-    #[error("where topic {topic} ends is not known")]
+    #[error("the end offset of topic {topic} is unknown")]
     Offsets {
         /// The topic.
         topic: String,

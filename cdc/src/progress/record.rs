@@ -25,7 +25,7 @@ const TEXT_LENGTH_MAX: usize = 1 << 20;
 pub(crate) enum RecordError {
     /// A later connector's.
     #[error(
-        "it has version {0}, and this pillion knows version 1. If a newer pillion wrote it, run that one; otherwise another producer has written to the topic"
+        "it has version {0}, but this pillion supports only version 1. If a newer pillion wrote it, run that one; otherwise another producer has written to the topic"
     )]
     Version(i16),
     /// Cut short, too long, or a text that is none.

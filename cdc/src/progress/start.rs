@@ -22,7 +22,7 @@ pub(crate) struct Choices {
 pub enum StartError {
     /// Nothing says what was published before the slot's position.
     #[error(
-        "slot {slot} stands at {confirmed}, and topic {topic} holds no progress record: if the slot was used before (by another connector, or the topic was deleted), start once with --adopt-slot (adopt.slot=true) to publish what was committed after {confirmed}; what lies before it counts as published (with snapshot=initial, drop an unused slot instead: it is made together with the snapshot)"
+        "slot {slot} is at {confirmed}, but topic {topic} has no progress record. The broker's data directory may be new or empty, the topic may have been deleted, or another connector may have used the slot. Start once with --adopt-slot (adopt.slot=true) to publish the rows committed after {confirmed}; earlier rows count as published. With snapshot=initial, drop an unused slot instead, because the slot is created together with the snapshot"
     )]
     NoProgress {
         /// The slot.
@@ -34,7 +34,7 @@ pub enum StartError {
     },
     /// The slot has moved on without us: it was made anew, or advanced.
     #[error(
-        "slot {slot} stands at {confirmed}, beyond {published}, up to which rows are published: it was made anew or advanced by something else, and rows committed between the two are not in the stream; publish them from the table (pillion outbox republish --from {published}), then start once with --adopt-slot (adopt.slot=true)"
+        "slot {slot} is at {confirmed}, but rows are published only up to {published}. The slot was recreated or advanced by something else, so rows committed between the two positions are not in the stream. Publish them from the table (pillion outbox republish --from {published}), then start once with --adopt-slot (adopt.slot=true)"
     )]
     SlotAhead {
         /// The slot.
@@ -46,7 +46,7 @@ pub enum StartError {
     },
     /// The slot is gone.
     #[error(
-        "slot {slot} does not exist, and rows up to {published} are published: rows committed since are in no stream; make the slot (pillion outbox init), publish them from the table (pillion outbox republish --from {published}), then start once with --adopt-slot (adopt.slot=true)"
+        "slot {slot} does not exist, and rows are published only up to {published}, so rows committed since then cannot be streamed. Create the slot (pillion outbox init), publish those rows from the table (pillion outbox republish --from {published}), then start once with --adopt-slot (adopt.slot=true)"
     )]
     SlotGone {
         /// The slot.
@@ -56,7 +56,7 @@ pub enum StartError {
     },
     /// The server lacks what we published from it.
     #[error(
-        "rows up to {published} are published, but the server's log ends at {flushed}: it was restored from a backup or failed over with a loss, and the rows published since are not in the database; check what they caused, then start once with --accept-timeline (accept.timeline=true) to go on from the slot's position {confirmed}: what was committed since is published, again if it was before"
+        "rows up to {published} are published, but the server's WAL ends at {flushed}. The server was restored from a backup or lost commits in a failover, so some published rows are no longer in the database. Check the effects of their events, then start once with --accept-timeline (accept.timeline=true) to resume from the slot's position {confirmed}. Everything committed after that position is published, possibly for a second time"
     )]
     ServerBehind {
         /// The progress record's end.
@@ -68,7 +68,7 @@ pub enum StartError {
     },
     /// Another history of the database.
     #[error(
-        "rows up to {published} were published from timeline {was}, and the server is on timeline {is}, which is not known to contain them all: a failover lost commits, or a backup was restored. Check what the events of the lost rows have caused, then start once with --accept-timeline (accept.timeline=true) to continue from the point where the timelines diverge"
+        "rows up to {published} were published from timeline {was}, and the server is on timeline {is}, which is not known to contain them all: a failover lost commits, or a backup was restored. Check the effects of the lost rows' events, then start once with --accept-timeline (accept.timeline=true) to continue from the point where the timelines diverge"
     )]
     Timeline {
         /// The progress record's end.
@@ -80,7 +80,7 @@ pub enum StartError {
     },
     /// Another database altogether.
     #[error(
-        "a slot of this name was published from database system {was}, and the server is {is}: if this one took the other's place (an upgrade, a restored dump), rows that the other had left are in no stream, publish them from the table (pillion outbox republish), then start once with --accept-timeline (accept.timeline=true) to go on from the slot's position {confirmed}; if the two have nothing to do with each other, start so too (a slot.name of its own spares the next database this question)"
+        "a slot with this name was published from database system {was}, but the server is system {is}. If this server replaced the other one (an upgrade or a restored dump), the other's unpublished rows cannot be streamed: publish them from the table (pillion outbox republish), then start once with --accept-timeline (accept.timeline=true) to resume from the slot's position {confirmed}. If the two databases are unrelated, start once with --accept-timeline too. A separate slot.name for each database avoids this error"
     )]
     System {
         /// The progress record's.

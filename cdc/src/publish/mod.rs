@@ -48,14 +48,14 @@ pub enum PublishError {
     #[error("the broker is unavailable")]
     Unavailable(#[source] Box<dyn Error + Send + Sync>),
     /// This record will never be taken: too large, refused by a rule of its topic.
-    #[error("the broker refuses the record")]
+    #[error("the broker rejected the record")]
     RecordRefused(#[source] Box<dyn Error + Send + Sync>),
     /// Some record of a transaction will never be taken, and the transaction is given up; which record it is only its
     /// acknowledgement tells.
-    #[error("the broker refuses a record of the transaction")]
+    #[error("the broker rejected a record in the transaction")]
     TransactionRefused(#[source] Box<dyn Error + Send + Sync>),
     /// Nothing will be taken before someone changes something: not authorized, a topic that cannot be made.
-    #[error("the broker refuses the connector")]
+    #[error("non-retriable error")]
     Refused(#[source] Box<dyn Error + Send + Sync>),
 }
 

@@ -12,13 +12,15 @@ pub enum RouteError {
     #[error("the column that table.field.event.id names (id by default) is null")]
     NoId,
     /// Kafka would refuse the topic.
-    #[error("`{topic}` is not a topic name Kafka accepts: 1 to 249 of a-z A-Z 0-9 . _ -, and not . or ..")]
+    #[error(
+        "`{topic}` is not a valid Kafka topic name; expected 1 to 249 characters from a-z A-Z 0-9 . _ -, other than . and .."
+    )]
     IllegalTopic {
         /// The routed name, cut to 300 characters.
         topic: String,
     },
     /// A partition that is not a number of 0 to 2147483647.
-    #[error("`{value}` in the column placed as partition is not a partition number")]
+    #[error("`{value}` in the partition column is not a partition number")]
     Partition {
         /// The column's text, cut to 100 characters.
         value: String,
@@ -36,7 +38,7 @@ pub enum RouteError {
         field: &'static str,
     },
     /// A bytea that is not `\x` and hexadecimal digits.
-    #[error("a bytea column is not printed in hexadecimal; set bytea_output = 'hex' for the connector's role")]
+    #[error("a bytea column is not in hex format; set bytea_output = 'hex' for the connector's role")]
     Bytea,
     /// A payload to expand that begins like JSON and is invalid, or whose expansion exceeds the memory limit.
     #[error("table.expand.json.payload cannot expand the payload: {reason}")]
@@ -46,7 +48,7 @@ pub enum RouteError {
     },
     /// A value or an emitted message that was not kept.
     #[error(
-        "a value of {bytes} bytes makes the row larger than max.row.bytes; raise that, and the topic's max.message.bytes"
+        "a value of {bytes} bytes makes the row larger than max.row.bytes; raise max.row.bytes and the topic's max.message.bytes"
     )]
     TooLarge {
         /// Its size.
@@ -59,7 +61,7 @@ pub enum RouteError {
         column: usize,
     },
     /// The row does not fit the table's description.
-    #[error("the row has {found} columns, its table {expected}")]
+    #[error("the row has {found} columns, but its table has {expected}")]
     ColumnCount {
         /// As described.
         expected: usize,
@@ -74,7 +76,7 @@ pub enum RouteError {
     },
     /// An emitted message outside of a transaction.
     #[error(
-        "the message was emitted outside of its transaction, which may have been rolled back; pass true as first argument of pg_logical_emit_message"
+        "the message was emitted as non-transactional, so its transaction may have been rolled back; pass true as the first argument of pg_logical_emit_message"
     )]
     NotTransactional,
     /// An emitted message without an additional field.

@@ -35,8 +35,8 @@ use budget::Budget;
 pub(super) fn push(output: &mut String, text: &str, nulls: JsonNull, bytes_max: usize) -> Result<(), RouteError> {
     let too_large = || RouteError::Json {
         reason: format!(
-            "the expansion needs more than {bytes_max} bytes (each object of an array gets the members of all of them); \
-             raise max.row.bytes above that, and the topic's max.message.bytes"
+            "the expansion needs more than {bytes_max} bytes (each object of an array gets the members of all of \
+             them); raise max.row.bytes above that size, and raise the topic's max.message.bytes"
         ),
     };
     let budget = Budget::new(bytes_max);

@@ -44,7 +44,7 @@ pub(super) struct PlacedColumn {
 /// A table lacks a column that an option names.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error(
-    "table {table} has no column `{column}`, which {option} names; name another column there, or take the table out of the publication"
+    "table {table} has no column `{column}`, which {option} names. Correct the setting, or remove the table from the publication"
 )]
 pub struct LayoutError {
     /// Schema-qualified name.

@@ -91,7 +91,7 @@ pub enum OptionError {
     #[error("table.fields.additional.placement")]
     Placement(#[from] PlacementError),
     /// Known to Debezium and not built here: ignoring it would change what consumers or traces show.
-    #[error("{name} = `{value}` is not supported; leave it out")]
+    #[error("{name} = `{value}` is not supported; remove it")]
     Unsupported {
         /// The option.
         name: String,
@@ -189,7 +189,7 @@ impl RouterOptions {
 
 fn column(name: &str, value: &str) -> Result<String, OptionError> {
     match value {
-        "" => Err(OptionError::Value { name: name.to_owned(), value: String::new(), expected: "a column's name" }),
+        "" => Err(OptionError::Value { name: name.to_owned(), value: String::new(), expected: "a column name" }),
         column => Ok(column.to_owned()),
     }
 }

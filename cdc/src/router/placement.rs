@@ -41,7 +41,7 @@ pub enum PlacementError {
     #[error("`{0}`: expected column:header|envelope|partition[:alias]")]
     Form(String),
     /// A record has one partition.
-    #[error("more than one column is placed as partition")]
+    #[error("more than one column has the placement `partition`")]
     SecondPartition,
 }
 

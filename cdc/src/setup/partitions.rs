@@ -72,11 +72,11 @@ pub(super) fn create_table(table: &TableName) -> String {
   IF to_regclass({name}) IS NULL THEN
     CREATE TABLE {table} (
       id                 uuid         NOT NULL,
-      aggregatetype      varchar(255) NOT NULL,  -- names the topic: outbox.event.<aggregatetype>
-      aggregateid        varchar(255) NOT NULL,  -- the record's key: events of one id stay in order
-      type               varchar(255) NOT NULL,  -- header `type`
-      payload            jsonb,                  -- the record's value; NULL is a tombstone
-      tracingspancontext text,                   -- `traceparent` and `tracestate`: the trace goes on in the consumer
+      aggregatetype      varchar(255) NOT NULL,  -- selects the topic: outbox.event.<aggregatetype>
+      aggregateid        varchar(255) NOT NULL,  -- the record key: events with the same key stay in order
+      type               varchar(255) NOT NULL,  -- sent as the header `type`
+      payload            jsonb,                  -- the record value; NULL is a tombstone
+      tracingspancontext text,                   -- `traceparent` and `tracestate`, to continue the trace in consumers
       created_at         timestamptz  NOT NULL DEFAULT now(),
       PRIMARY KEY (id, created_at)
     ) PARTITION BY RANGE (created_at);
@@ -88,8 +88,8 @@ END",
         rest = default_partition(table).quoted()
     );
     format!(
-        "-- The outbox, in partitions by time: old events go by dropping a partition, which costs no vacuum. The primary
--- key must contain the time, so that an id is unique only together with it.\n{}",
+        "-- The outbox table, partitioned by time. Old events are removed by dropping a partition, which needs no vacuum.
+-- The primary key must include the time, so an id is unique only in combination with created_at.\n{}",
         do_block(&body)
     )
 }
@@ -125,9 +125,9 @@ END",
         prefix = literal(prefix),
     );
     format!(
-        "-- Its partitions for this {unit} and the next {ahead}. Do this again before they are used up; `pillion outbox prune` does.
--- Attached, for CREATE TABLE … PARTITION OF would wait for every transaction that has the table. To drop one by hand
--- once it is published: DROP TABLE \"schema\".\"partition\".\n{}",
+        "-- Partitions for this {unit} and the next {ahead}. Run this again before they run out; `pillion outbox prune` does so.
+-- They are attached because CREATE TABLE … PARTITION OF would wait for every transaction that uses the table.
+-- To drop a fully published partition manually: DROP TABLE \"schema\".\"partition\".\n{}",
         do_block(&body)
     )
 }

@@ -58,7 +58,7 @@ pub(crate) async fn enable_failover(url: &PostgresUrl, slot: &str) -> Result<(),
         Ok(Err(error)) => crate::causes::text(&error),
         Err(elapsed) => elapsed.to_string(),
     };
-    tracing::warn!(slot, reason, "the slot could not be made a failover slot");
+    tracing::warn!(slot, reason, "failover could not be enabled for the replication slot");
     Ok(())
 }
 

@@ -26,12 +26,12 @@ pub(super) fn create_table(table: &TableName) -> String {
   IF to_regclass({name}) IS NULL THEN
     CREATE TABLE {table} (
       id                 uuid         PRIMARY KEY,
-      aggregatetype      varchar(255) NOT NULL,  -- names the topic: outbox.event.<aggregatetype>
-      aggregateid        varchar(255) NOT NULL,  -- the record's key: events of one id stay in order
-      type               varchar(255) NOT NULL,  -- header `type`
-      payload            jsonb,                  -- the record's value; NULL is a tombstone
-      tracingspancontext text,                   -- `traceparent` and `tracestate`: the trace goes on in the consumer
-      created_at         timestamptz  NOT NULL DEFAULT now()  -- for prune and republish; not part of the event
+      aggregatetype      varchar(255) NOT NULL,  -- selects the topic: outbox.event.<aggregatetype>
+      aggregateid        varchar(255) NOT NULL,  -- the record key: events with the same key stay in order
+      type               varchar(255) NOT NULL,  -- sent as the header `type`
+      payload            jsonb,                  -- the record value; NULL is a tombstone
+      tracingspancontext text,                   -- `traceparent` and `tracestate`, to continue the trace in consumers
+      created_at         timestamptz  NOT NULL DEFAULT now()  -- used by prune and republish; not part of the event
     );
   END IF;
 END",
@@ -39,7 +39,7 @@ END",
         table = table.quoted()
     );
     format!(
-        "-- The outbox. A service inserts its events here, in the transaction that makes them true.\n{}",
+        "-- The outbox table. A service inserts each event in the same transaction as the change that it describes.\n{}",
         do_block(&body)
     )
 }
@@ -58,7 +58,7 @@ END",
         identifier(publication)
     );
     format!(
-        "-- What is replicated: inserts only, so that rows may be deleted at any time, also in the same transaction.\n{}",
+        "-- The publication. It replicates only inserts, so rows can be deleted at any time, even in the same transaction.\n{}",
         do_block(&body)
     )
 }
@@ -101,7 +101,7 @@ END",
         name = literal(role),
         role = identifier(role)
     );
-    commented_role("To replicate is all the connector itself needs; it reads no table.", &body)
+    commented_role("The connector needs only the replication privilege; it reads no table.", &body)
 }
 
 /// Fails if [`create_role`] had to leave out the right to replicate.
@@ -128,19 +128,19 @@ END",
         literal(role),
         identifier(role)
     );
-    commented_role("To read the tables is all the connector itself needs.", &body)
+    commented_role("The connector needs only to read the tables.", &body)
 }
 
 fn commented_role(comment: &str, body: &str) -> String {
     format!(
-        "-- The connector's role. {comment} Give the role a\n-- password with \\password, or ALTER ROLE.\n{}",
+        "-- The connector's role. {comment}\n-- Set its password with \\password or ALTER ROLE.\n{}",
         do_block(body)
     )
 }
 
 pub(super) fn grant_schema(schema: &str, role: &str) -> String {
     format!(
-        "-- For the commands of the next grants.\nGRANT USAGE ON SCHEMA {} TO {};",
+        "-- Schema access, which the following grants require.\nGRANT USAGE ON SCHEMA {} TO {};",
         identifier(schema),
         identifier(role)
     )
@@ -149,8 +149,8 @@ pub(super) fn grant_schema(schema: &str, role: &str) -> String {
 pub(super) fn grant_table(table: &TableName, role: &str, is_partitioned: bool) -> String {
     let rest = is_partitioned.then(|| format!(", {}", partitions::default_partition(table).quoted()));
     format!(
-        "-- SELECT: for snapshot=initial, `outbox status` and `outbox republish`. DELETE: for `outbox prune`; to drop
--- partitions, run it as the table's owner. Leave out what you do not use.
+        "-- SELECT is for snapshot=initial, `outbox status` and `outbox republish`. DELETE is for `outbox prune`; to drop
+-- partitions, run it as the table's owner. Omit the privileges that you do not need.
 GRANT SELECT, DELETE ON {}{} TO {};",
         table.quoted(),
         rest.unwrap_or_default(),
@@ -160,9 +160,9 @@ GRANT SELECT, DELETE ON {}{} TO {};",
 
 pub(super) fn create_inbox(table: &TableName) -> String {
     format!(
-        "-- The inbox, in the consumer's database. Insert the event's header `id` here in the transaction that does the
--- event's work, ON CONFLICT DO NOTHING: no row inserted means that the work is done already. Rows may go once no event
--- that old can come again: DELETE ... WHERE processed_at < now() - interval '30 days'.
+        "-- The inbox table, in the consumer's database. In the transaction that handles an event, insert its `id` header
+-- here with ON CONFLICT DO NOTHING. If no row is inserted, the event was already handled. Rows can be deleted once
+-- their events can no longer be redelivered: DELETE ... WHERE processed_at < now() - interval '30 days'.
 CREATE TABLE IF NOT EXISTS {table} (
   event_id     uuid        PRIMARY KEY,
   processed_at timestamptz NOT NULL DEFAULT now()
@@ -231,8 +231,9 @@ END"
     );
     [
         format!(
-            "-- The slot, which keeps WAL until the connector has published it. From PostgreSQL 17 it is a failover slot. Its
--- start position is recorded, so that the connector can tell that it is unused. Waits for running transactions.\n{}",
+            "-- The replication slot, which retains WAL until the connector has published it. From PostgreSQL 17 it is a
+-- failover slot. Its start position is recorded so that the connector can detect an unused slot. This statement
+-- waits for running transactions.\n{}",
             do_block(&create)
         ),
         format!(

@@ -149,7 +149,7 @@ pub(crate) trait ReplicationSession: Send {
 #[derive(Debug, Error)]
 pub(crate) enum ReplicationError {
     /// Worth another try: the server is away, restarting, or out of connections.
-    #[error("no replication connection")]
+    #[error("reading from PostgreSQL failed")]
     Lost(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// Nothing failed: the session has to be closed in order and opened again.
     #[error("the replication session is being restarted")]
@@ -161,7 +161,7 @@ pub(crate) enum ReplicationError {
         reason: String,
     },
     /// The server says no, and will say so again.
-    #[error("Postgres refused replication: {reason}{hint}")]
+    #[error("{reason}{hint}")]
     Refused {
         /// The server's words.
         reason: String,
@@ -175,7 +175,7 @@ pub(crate) enum ReplicationError {
     #[error("the database is not ready")]
     NotReady(Vec<CheckFailure>),
     /// A message that is not `pgoutput`.
-    #[error("a message from Postgres cannot be read")]
+    #[error("a message from PostgreSQL cannot be decoded")]
     Decode(#[from] DecodeError),
 }
 

@@ -100,8 +100,11 @@ async fn the_password_file_is_read_for_each_connection_and_serves_the_stream() -
 async fn tls_parameters_of_libpq_and_of_other_drivers_take_effect() -> Result<()> {
     let encrypted = Encrypted::start().await?;
     encrypted.works("localhost", "sslaccept=strict&sslcert={}/authority.crt&sslsni=0").await?;
-    refusal(&encrypted.config(PASSWORD, "127.0.0.1", "sslaccept=strict&sslcert={}/authority.crt"), "not for 127.0.0.1")
-        .await?;
+    refusal(
+        &encrypted.config(PASSWORD, "127.0.0.1", "sslaccept=strict&sslcert={}/authority.crt"),
+        "not valid for 127.0.0.1",
+    )
+    .await?;
 
     let server = &encrypted.server;
     server.connect().await?.batch_execute("alter system set ssl_max_protocol_version = 'TLSv1.2'").await?;

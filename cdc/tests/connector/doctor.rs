@@ -49,7 +49,7 @@ async fn a_database_that_init_has_prepared_passes() -> Result<()> {
     // A connector that runs is no obstacle, and is named.
     let running = start(config.clone(), &Recorder::default());
     running.until_streaming().await;
-    assert_says(&config, Check::Slot, Verdict::Passed, "streamed from by pillion pillion (process").await;
+    assert_says(&config, Check::Slot, Verdict::Passed, "in use by pillion pillion (process").await;
     running.stop().await?;
     Ok(())
 }
@@ -89,7 +89,7 @@ async fn slots_and_sessions_that_are_all_taken_are_counted() -> Result<()> {
         .await?;
     assert_says(&config, Check::Capacity, Verdict::Passed, "").await;
     config.slot = "missing".to_owned();
-    assert_says(&config, Check::Capacity, Verdict::Failed, "of the 10 replication slots").await;
+    assert_says(&config, Check::Capacity, Verdict::Failed, "of the server's 10 replication slots").await;
     assert_says(&config, Check::Slot, Verdict::Failed, "pillion outbox init").await;
     Ok(())
 }
@@ -136,7 +136,7 @@ async fn columns_that_will_not_do_are_named_with_their_types() -> Result<()> {
         .await?;
     assert_says(&config, Check::Columns, Verdict::Warning, r#"ALTER COLUMN "tracingspancontext" TYPE text"#).await;
     config.set("table.field.event.payload", "body")?;
-    assert_says(&config, Check::Columns, Verdict::Warning, "as Postgres prints it").await;
+    assert_says(&config, Check::Columns, Verdict::Warning, "in PostgreSQL's text format").await;
     config.set("table.field.event.timestamp", "at")?;
     assert_says(&config, Check::Columns, Verdict::Failed, "is date").await;
     config.set("table.field.event.key", "customer")?;
@@ -201,7 +201,7 @@ async fn a_slot_that_postgres_gave_up_is_told_from_all_others_and_so_is_the_way_
 #[tokio::test]
 async fn settings_that_end_a_stream_for_nothing_are_warned_of() -> Result<()> {
     let (_server, client, config) = ready().await?;
-    for (setting, expected) in [("'2s'", "2000 ms"), ("0", "holds the slot until TCP gives up")] {
+    for (setting, expected) in [("'2s'", "2000 ms"), ("0", "holds the slot until TCP times out")] {
         client.batch_execute(&format!("alter system set wal_sender_timeout = {setting}")).await?;
         client.batch_execute("alter system set max_slot_wal_keep_size = '1GB'").await?;
         client.batch_execute("select pg_reload_conf()").await?;
@@ -220,7 +220,7 @@ async fn pg_hba_that_lets_the_role_in_nowhere_is_told_what_line_would() -> Resul
     std::fs::write(hba, "host all postgres 127.0.0.1/32 trust\n")?;
     client.batch_execute("select pg_reload_conf()").await?;
     while worst(&config, Check::Connection).await.verdict != Verdict::Failed {}
-    assert_says(&config, Check::Connection, Verdict::Failed, "`host` line of pg_hba.conf").await;
+    assert_says(&config, Check::Connection, Verdict::Failed, "`host` line for the role to pg_hba.conf").await;
     Ok(())
 }
 

@@ -41,8 +41,8 @@ async fn replication_sessions_that_are_all_taken_are_counted() -> Result<()> {
     assert_says(&config, Check::Capacity, Verdict::Passed, "").await;
     client.batch_execute("select pg_create_logical_replication_slot('second', 'pgoutput')").await?;
     let second = ConnectorConfig { slot: "second".to_owned(), ..config };
-    assert_says(&second, Check::Capacity, Verdict::Failed, "raise max_wal_senders and restart Postgres").await;
-    assert_says(&second, Check::Replication, Verdict::Skipped, "no room").await;
+    assert_says(&second, Check::Capacity, Verdict::Failed, "Raise max_wal_senders and restart PostgreSQL").await;
+    assert_says(&second, Check::Replication, Verdict::Skipped, "capacity check failed").await;
     running.stop().await?;
     Ok(())
 }
@@ -55,7 +55,7 @@ async fn a_standby_is_known_and_decodes_only_from_version_16_on() -> Result<()> 
     std::fs::write(server.data().join("standby.signal"), "")?;
     server.restart().await?;
     if version < 16 {
-        assert_says(&config, Check::Server, Verdict::Failed, "connect to the primary").await;
+        assert_says(&config, Check::Server, Verdict::Failed, "Connect to the primary").await;
     } else {
         assert_says(&config, Check::Server, Verdict::Passed, "").await;
     }
@@ -71,7 +71,7 @@ async fn a_slot_that_the_next_checkpoint_takes_is_warned_of_while_there_is_time(
     for _ in 0..20 {
         client.batch_execute("insert into busy values (1); select pg_switch_wal()").await?;
         if client.query_one(status, &[]).await?.try_get::<_, String>(0)? == "unreserved" {
-            assert_says(&config, Check::Slot, Verdict::Warning, "about to be lost").await;
+            assert_says(&config, Check::Slot, Verdict::Warning, "about to be invalidated").await;
             return Ok(());
         }
     }

@@ -32,11 +32,11 @@ async fn the_doctor_wants_nothing_of_replication_and_a_table_that_may_be_read() 
     let (_server, client, mut config) = polled().await?;
     assert_says(&config, Check::Tables, Verdict::Failed, "GRANT SELECT ON \"public\".\"outbox\" TO \"reader\"").await;
     client.batch_execute("grant select on outbox to reader").await?;
-    assert_says(&config, Check::Columns, Verdict::Warning, "in polling.column").await;
+    assert_says(&config, Check::Columns, Verdict::Warning, "Set polling.column").await;
     config.set("polling.column", "place")?;
     let findings = checks::examine_database(&config).await;
     assert!(findings.iter().all(|found| found.verdict == Verdict::Passed), "{findings:#?}");
-    assert_says(&config, Check::Replication, Verdict::Passed, "rows are polled").await;
+    assert_says(&config, Check::Replication, Verdict::Passed, "not needed with source.mode=polling").await;
     let running = start(config.clone(), &Recorder::default());
     running.until_streaming().await;
     assert_says(&config, Check::Role, Verdict::Passed, "pillion is polled by pillion (process").await;
@@ -57,7 +57,7 @@ async fn the_doctor_looks_at_the_columns_that_polling_goes_by() -> Result<()> {
     config.set("polling.column", "place")?;
     assert_says(&config, Check::Columns, Verdict::Passed, "").await;
     config.set("polling.transaction.column", "late")?;
-    assert_says(&config, Check::Columns, Verdict::Failed, "expected xid8").await;
+    assert_says(&config, Check::Columns, Verdict::Failed, "requires xid8").await;
     config.set("polling.transaction.column", "xid")?;
     assert_says(&config, Check::Columns, Verdict::Warning, "SET DEFAULT pg_current_xact_id()").await;
     assert_says(&config, Check::Columns, Verdict::Warning, "CREATE INDEX CONCURRENTLY").await;
@@ -89,6 +89,6 @@ async fn status_says_who_polls_nothing_is_republished_beside_it_and_pruning_asks
     let older_than = std::time::Duration::ZERO;
     let options = outbox::PruneOptions { older_than, batch: 100, wait: older_than, dry_run: false };
     let error = outbox::prune(&config, &options).await.unwrap_err();
-    assert!(error.to_string().contains("nothing is removed"), "{error}");
+    assert!(error.to_string().contains("nothing was removed"), "{error}");
     Ok(())
 }

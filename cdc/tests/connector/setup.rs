@@ -176,7 +176,7 @@ async fn two_connectors_may_set_the_same_database_up_at_once() -> Result<()> {
 async fn a_server_that_is_too_old_is_refused_with_its_version() -> Result<()> {
     let server = Server::start().await?;
     let config = config(&server);
-    crate::tls::refusal(&config, "version 14 or later is needed").await?;
+    crate::tls::refusal(&config, "version 14 or later is required").await?;
     let findings = checks::examine_database(&config).await;
     assert!(findings[0].message.contains("is PostgreSQL 13"), "{findings:?}");
     Ok(())

@@ -147,7 +147,7 @@ async fn a_slot_of_someone_elses_and_a_slot_that_is_gone_are_refused_with_what_t
     running.stop().await?;
     let error = start(initial(&server), &Recorder::default()).task.await?.unwrap_err();
     assert!(matches!(error, ConnectorError::Start(_)), "{error}");
-    assert!(error.to_string().contains("with snapshot=initial, drop an unused slot"), "{error}");
+    assert!(error.to_string().contains("With snapshot=initial, drop an unused slot"), "{error}");
 
     insert(&client, "outbox", 5).await?;
     let running = start(config(&server), &made);

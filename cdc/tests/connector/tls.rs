@@ -178,10 +178,10 @@ async fn each_refusal_says_what_to_do_and_nothing_says_the_password() -> Result<
     let scram = "hostssl all relay all scram-sha-256";
     let certificate = "hostssl all relay all scram-sha-256 clientcert=verify-full";
     let cases = [
-        (scram, "127.0.0.1", full.to_owned(), "not for 127.0.0.1 but for"),
-        (scram, "localhost", full.replace("authority", "stranger"), "name the file with the right one in sslrootcert"),
+        (scram, "127.0.0.1", full.to_owned(), "not valid for 127.0.0.1; it lists"),
+        (scram, "localhost", full.replace("authority", "stranger"), "Set sslrootcert to the right CA certificate file"),
         (scram, "localhost", "sslmode=verify-ca&sslrootcert={}/none.crt".to_owned(), "sslrootcert = "),
-        (scram, "localhost", "sslmode=verify-ca&sslrootcert={}/empty.crt".to_owned(), "no certificate in it"),
+        (scram, "localhost", "sslmode=verify-ca&sslrootcert={}/empty.crt".to_owned(), "contains no certificate"),
         (scram, "localhost", "sslmode=disable".to_owned(), "sslmode=require"),
         (certificate, "localhost", full.to_owned(), "sslcert and sslkey"),
         (
@@ -247,7 +247,7 @@ async fn a_server_without_tls_is_talked_to_plainly_unless_tls_is_asked_for() -> 
     }
     let mut config = config(&server);
     config.postgres = format!("{}?sslmode=require", server.url()).parse()?;
-    refusal(&config, "set ssl = on").await?;
+    refusal(&config, "Set ssl = on").await?;
     config.postgres = format!("{}?channel_binding=require", server.url()).parse()?;
     refusal(&config, "channel_binding=prefer").await?;
     Ok(())

@@ -10,7 +10,7 @@ use crate::error::{ClientError, detail};
 #[derive(Debug, Clone, Error)]
 pub enum AdminError {
     /// The broker refused it.
-    #[error("{api} of {resource} was refused with {code}{}", detail(.message))]
+    #[error("{api} for {resource} failed with {code}{}", detail(.message))]
     Refused {
         /// The API.
         api: &'static str,
@@ -22,7 +22,7 @@ pub enum AdminError {
         message: Option<String>,
     },
     /// The broker left the resource out of its answer.
-    #[error("{api} was answered without {resource}")]
+    #[error("the {api} response does not include {resource}")]
     NotAnswered {
         /// The API.
         api: &'static str,

@@ -35,7 +35,7 @@ where
     T: Send + 'static,
     F: Future<Output = Result<T, ConnectionError>> + Send + 'static,
 {
-    let source = io::Error::new(ErrorKind::NotFound, "the name has no address");
+    let source = io::Error::new(ErrorKind::NotFound, "the host name has no address");
     let mut failure = ConnectionError::Connect { address: address.to_owned(), source: source.into() };
     let mut attempts = attempts.into_iter().peekable();
     let mut running = JoinSet::new();

@@ -21,7 +21,7 @@ const NONCE_BYTES: usize = 24;
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum AuthenticationError {
     /// The listener has other mechanisms.
-    #[error("sasl.mechanism {mechanism} is not enabled there; set one of these: {enabled}")]
+    #[error("sasl.mechanism {mechanism} is not enabled on the broker; use one of: {enabled}")]
     MechanismNotEnabled {
         /// The mechanism asked for.
         mechanism: &'static str,
@@ -29,12 +29,12 @@ pub enum AuthenticationError {
         enabled: String,
     },
     /// The listener does not authenticate.
-    #[error("this listener does no SASL; set security.protocol=PLAINTEXT or SSL, or use the port of another one")]
+    #[error("this listener does not use SASL; set security.protocol=PLAINTEXT or SSL, or connect to a SASL listener")]
     NoSasl,
     /// The broker does not accept name and password.
     #[error(
-        "{mechanism} as {username:?} was refused{}; check sasl.username and sasl.password, and that the user exists for \
-         this mechanism",
+        "{mechanism} authentication as {username:?} was rejected{}; check sasl.username and sasl.password, and that \
+         the user exists for this mechanism",
         crate::error::detail(.message)
     )]
     Refused {
@@ -46,7 +46,7 @@ pub enum AuthenticationError {
         message: Option<String>,
     },
     /// The broker does not keep to the mechanism.
-    #[error("{mechanism} failed")]
+    #[error("{mechanism} authentication failed")]
     Scram {
         /// The mechanism.
         mechanism: &'static str,
@@ -55,7 +55,7 @@ pub enum AuthenticationError {
         source: ScramError,
     },
     /// The broker answered with another error.
-    #[error("{mechanism} was answered with {code}")]
+    #[error("{mechanism} authentication failed with {code}")]
     Broker {
         /// The mechanism.
         mechanism: &'static str,

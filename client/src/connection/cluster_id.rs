@@ -24,7 +24,11 @@ impl Connector {
             return Ok(());
         }
         let address = &*connection.address;
-        let action = if self.options.stop_on_cluster_change { "closing all connections" } else { "following it" };
+        let action = if self.options.stop_on_cluster_change {
+            "closing all connections"
+        } else {
+            "continuing with the new cluster"
+        };
         if !self.cancelled.is_cancelled() {
             tracing::warn!("{address} now belongs to another Kafka cluster (id {id}, was {expected}); {action}");
         }

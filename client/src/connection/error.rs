@@ -15,7 +15,7 @@ use super::{AuthenticationError, TlsAdvice};
 #[derive(Debug, Clone, Error)]
 pub enum ConnectionError {
     /// The name has no address.
-    #[error("{address} does not resolve")]
+    #[error("cannot resolve {address}")]
     Resolve {
         /// `host:port`.
         address: String,
@@ -33,7 +33,7 @@ pub enum ConnectionError {
         source: Arc<io::Error>,
     },
     /// The connection broke. Requests that were on their way may or may not have been carried out.
-    #[error("connection to {address} broke")]
+    #[error("the connection to {address} was lost")]
     Broken {
         /// `host:port`.
         address: String,
@@ -48,7 +48,7 @@ pub enum ConnectionError {
         address: String,
     },
     /// No answer in time; the connection is given up, for answers come in order.
-    #[error("{address} did not answer {what} within {waited:?}")]
+    #[error("{address} did not respond to {what} within {waited:?}")]
     TimedOut {
         /// `host:port`.
         address: String,
@@ -58,7 +58,9 @@ pub enum ConnectionError {
         waited: Duration,
     },
     /// A frame length that no Kafka answer has.
-    #[error("{address} sent a frame of {length} bytes; is it a Kafka broker, and a plaintext listener?")]
+    #[error(
+        "{address} sent an invalid frame length of {length} bytes; check that it is a Kafka broker with a plaintext listener"
+    )]
     FrameLength {
         /// `host:port`.
         address: String,
@@ -66,7 +68,7 @@ pub enum ConnectionError {
         length: i32,
     },
     /// An answer to a request that was not asked.
-    #[error("{address} answered request {actual} where {expected} was due")]
+    #[error("{address} responded with correlation id {actual} instead of {expected}")]
     CorrelationMismatch {
         /// `host:port`.
         address: String,
@@ -76,7 +78,7 @@ pub enum ConnectionError {
         actual: i32,
     },
     /// An answer that does not follow its schema.
-    #[error("answer to {what} cannot be read")]
+    #[error("the response to {what} cannot be decoded")]
     Decode {
         /// The API.
         what: &'static str,
@@ -85,7 +87,7 @@ pub enum ConnectionError {
         source: DecodeError,
     },
     /// A request that its version cannot carry.
-    #[error("{what} cannot be sent")]
+    #[error("{what} cannot be encoded")]
     Encode {
         /// The API.
         what: &'static str,
@@ -94,7 +96,7 @@ pub enum ConnectionError {
         source: EncodeError,
     },
     /// The broker speaks no version of the API that this client speaks.
-    #[error("{address} does not speak a version of {api} this client knows (the broker: {broker})")]
+    #[error("{address} supports no version of {api} that this client supports (broker versions: {broker})")]
     UnsupportedApi {
         /// `host:port`.
         address: String,
@@ -104,7 +106,7 @@ pub enum ConnectionError {
         broker: String,
     },
     /// The broker refused ApiVersions.
-    #[error("{address} refused to tell its versions: {code}")]
+    #[error("{address} rejected the ApiVersions request: {code}")]
     Handshake {
         /// `host:port`.
         address: String,
@@ -113,8 +115,8 @@ pub enum ConnectionError {
     },
     /// The broker closed the connection before it had served a request.
     #[error(
-        "{address} closed the connection before it served a request over {protocol}; if it stays so, check that this is \
-         the port of a listener with that security.protocol"
+        "{address} closed the connection before it served a request over {protocol}; if this persists, check that the \
+         listener on this port uses that security.protocol"
     )]
     ClosedEarly {
         /// `host:port`.
@@ -123,7 +125,7 @@ pub enum ConnectionError {
         protocol: &'static str,
     },
     /// A plaintext request was answered in TLS.
-    #[error("{address} speaks TLS; set security.protocol=SSL, or SASL_SSL where it wants a password")]
+    #[error("{address} requires TLS; set security.protocol=SSL, or SASL_SSL if it also requires a password")]
     TlsWanted {
         /// `host:port`.
         address: String,
@@ -140,7 +142,7 @@ pub enum ConnectionError {
         source: Arc<io::Error>,
     },
     /// The broker did not let the client in.
-    #[error("{address} did not authenticate this client")]
+    #[error("authentication with {address} failed")]
     Authentication {
         /// `host:port`.
         address: String,
@@ -149,19 +151,19 @@ pub enum ConnectionError {
         source: Box<AuthenticationError>,
     },
     /// This side closed the connection.
-    #[error("connection to {address} was closed by this client")]
+    #[error("the connection to {address} was closed by this client")]
     Closed {
         /// `host:port`.
         address: String,
     },
     /// A broker's answer that leaves out part of what was asked.
-    #[error("{what} was answered in part only")]
+    #[error("the response to {what} is incomplete")]
     NotAnswered {
         /// The API.
         what: &'static str,
     },
     /// The broker's address is not known (any more).
-    #[error("broker {node} is not among the cluster's brokers")]
+    #[error("broker {node} is not in the cluster's metadata")]
     UnknownBroker {
         /// The broker's id.
         node: i32,

@@ -28,6 +28,6 @@ pub(super) async fn run(connection: Arc<Connection>, credentials: Credentials, f
             Err(error) => return connection.end(error),
         }
         connection.release();
-        tracing::debug!(broker = &*connection.address, "authenticated anew");
+        tracing::debug!(broker = &*connection.address, "re-authenticated");
     }
 }

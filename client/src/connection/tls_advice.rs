@@ -18,13 +18,14 @@ impl TlsAdvice {
     pub(super) fn of(error: &io::Error) -> Self {
         match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
             Some(error) => Self { text: text(error), lasts: true },
-            None if error.kind() == ErrorKind::InvalidInput => {
-                Self { text: "its name cannot be in a certificate; connect by a host name or an address", lasts: true }
-            }
+            None if error.kind() == ErrorKind::InvalidInput => Self {
+                text: "the broker's name is not valid for TLS; connect with a host name or an IP address",
+                lasts: true,
+            },
             // A plaintext listener takes the first message for a frame too long and closes; so does a broker that stops.
             None => Self {
-                text: "the connection was closed during the handshake; if it stays so, this is a plaintext listener \
-                       (security.protocol=PLAINTEXT or SASL_PLAINTEXT), or not the port of the TLS one",
+                text: "the connection was closed during the handshake; if this persists, the port is probably not a \
+                       TLS listener. Use the TLS port, or set security.protocol=PLAINTEXT or SASL_PLAINTEXT",
                 lasts: false,
             },
         }
@@ -36,55 +37,57 @@ fn text(error: &rustls::Error) -> &'static str {
         rustls::Error::InvalidCertificate(error) => of_certificate(error),
         rustls::Error::AlertReceived(alert) => of_alert(*alert),
         rustls::Error::InvalidMessage(_) | rustls::Error::InappropriateMessage { .. } => {
-            "it does not answer in TLS; set security.protocol=PLAINTEXT or SASL_PLAINTEXT, or use the port of its TLS \
-             listener"
+            "the broker did not respond with TLS; set security.protocol=PLAINTEXT or SASL_PLAINTEXT, or use the port \
+             of its TLS listener"
         }
-        rustls::Error::PeerIncompatible(_) => "it speaks neither TLS 1.2 nor 1.3 with ciphers that are still safe",
-        _ => "the session was ended by an error",
+        rustls::Error::PeerIncompatible(_) => "the broker does not support TLS 1.2 or 1.3 with a secure cipher suite",
+        _ => "the TLS session ended with an error",
     }
 }
 
 fn of_certificate(error: &CertificateError) -> &'static str {
     match error {
         CertificateError::UnknownIssuer => {
-            "its certificate comes from an authority that is not trusted; name that authority's certificate in \
-             ssl.ca.location (a PEM file)"
+            "the broker's certificate is signed by an untrusted CA; set ssl.ca.location to that CA's certificate (a \
+             PEM file)"
         }
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
-            "its certificate is for another host; connect by a name the certificate has (advertised.listeners must, too), \
-             or set ssl.endpoint.identification.algorithm=none"
+            "the broker's certificate is for another host; use a host name that the certificate lists (in \
+             advertised.listeners too), or set ssl.endpoint.identification.algorithm=none"
         }
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-            "its certificate has expired; the cluster needs a new one"
+            "the broker's certificate has expired; renew it"
         }
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-            "its certificate is not valid yet; compare the clocks"
+            "the broker's certificate is not valid yet; check this machine's clock"
         }
         CertificateError::BadSignature => {
-            "its certificate is not signed by the authority of that name; ssl.ca.location may hold an old one"
+            "the broker's certificate is not signed by the trusted CA of that name; ssl.ca.location may contain an outdated CA certificate"
         }
-        _ => "its certificate cannot be accepted",
+        _ => "the broker's certificate is not valid",
     }
 }
 
 fn of_alert(alert: AlertDescription) -> &'static str {
     match alert {
         AlertDescription::CertificateRequired => {
-            "it wants a certificate of the client's; set ssl.certificate.location and ssl.key.location"
+            "the broker requires a client certificate; set ssl.certificate.location and ssl.key.location"
         }
         AlertDescription::UnknownCA
         | AlertDescription::BadCertificate
         | AlertDescription::CertificateUnknown
         | AlertDescription::AccessDenied => {
-            "it does not accept this client's certificate, or wants one and got none; check ssl.certificate.location \
-             against the authorities that the cluster trusts"
+            "the broker rejected the client certificate, or requires one and received none; check that \
+             ssl.certificate.location is signed by a CA that the cluster trusts"
         }
-        AlertDescription::CertificateExpired => "this client's certificate has expired; it needs a new one",
+        AlertDescription::CertificateExpired => "the client certificate has expired; renew it",
         AlertDescription::ProtocolVersion | AlertDescription::HandshakeFailure => {
-            "it accepts no version or cipher of this client's, or wants a certificate (ssl.certificate.location)"
+            "the broker accepts none of this client's TLS versions or cipher suites, or requires a client certificate (ssl.certificate.location)"
         }
-        AlertDescription::UnrecognisedName => "it knows no host of that name; connect by a name its certificate has",
-        _ => "it ended the session",
+        AlertDescription::UnrecognisedName => {
+            "the broker does not recognize this host name; use a host name that its certificate lists"
+        }
+        _ => "the broker ended the TLS session",
     }
 }
 

@@ -91,7 +91,11 @@ impl Consumer {
                 None => Err(ConnectionError::UnknownBroker { node }),
             };
             if let Err(error) = &connected {
-                tracing::debug!(broker = node, error = error as &dyn std::error::Error, "consumer cannot reach broker");
+                tracing::debug!(
+                    broker = node,
+                    error = error as &dyn std::error::Error,
+                    "the consumer cannot reach the broker"
+                );
                 client.metadata.request();
             }
             Side::Connected { node, failed: connected.is_err() }

@@ -278,7 +278,7 @@ impl Consumer {
             Some(Side::Connected { node, failed }) => {
                 self.connecting.remove(&node);
                 if failed {
-                    tracing::trace!(broker = node, "connection will be tried again");
+                    tracing::trace!(broker = node, "the connection will be retried");
                 }
             }
             Some(Side::Found { asked, found }) => {

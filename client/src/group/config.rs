@@ -70,7 +70,9 @@ impl GroupConfig {
         } else if self.assignors.is_empty() {
             Some("partition.assignment.strategy is empty; name an assignor, such as cooperative-sticky")
         } else if self.heartbeat_interval.is_zero() || self.heartbeat_interval >= self.session_timeout {
-            Some("heartbeat.interval.ms must be above 0 and below session.timeout.ms, best a third of it")
+            Some(
+                "heartbeat.interval.ms must be greater than 0 and less than session.timeout.ms; a third of it is recommended",
+            )
         } else {
             None
         }

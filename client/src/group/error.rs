@@ -10,7 +10,7 @@ use crate::error::ClientError;
 #[derive(Debug, Clone, Error)]
 pub enum GroupError {
     /// The group does not take this member, now or later.
-    #[error("{api} was refused with {code}{}", advice(*.code))]
+    #[error("{api} failed with {code}{}", advice(*.code))]
     Refused {
         /// The API asked.
         api: &'static str,
@@ -18,19 +18,19 @@ pub enum GroupError {
         code: ErrorCode,
     },
     /// Another member has the same `group.instance.id`.
-    #[error("another member has this member's group.instance.id; each needs one of its own")]
+    #[error("another member uses the same group.instance.id; give each member a unique one")]
     InstanceFenced,
     /// The member is no longer of the generation it commits for: another may read its partitions already. It joins
     /// again by itself.
     #[error(
-        "offsets were not committed ({code}): the member is no longer of its group's generation; poll to join again"
+        "offsets were not committed ({code}): the member is no longer part of the group's current generation; poll to rejoin"
     )]
     NotOfGeneration {
         /// Kafka's error.
         code: ErrorCode,
     },
     /// A rebalance is under way; what was not committed can be after it, of partitions that are kept.
-    #[error("offsets were not committed: a rebalance is under way; poll, then commit again")]
+    #[error("offsets were not committed: a rebalance is in progress; poll, then commit again")]
     Rebalancing,
     /// The coordinator did not commit.
     #[error("offsets were not committed: {code}")]
@@ -39,7 +39,7 @@ pub enum GroupError {
         code: ErrorCode,
     },
     /// Nothing is committed for a partition and the configuration names no place to begin at.
-    #[error("nothing is committed for {topic}-{partition}, and auto.offset.reset is none; seek to begin somewhere")]
+    #[error("{topic}-{partition} has no committed offset, and auto.offset.reset is none; seek to a starting offset")]
     NoOffset {
         /// The topic's name.
         topic: String,
@@ -88,13 +88,13 @@ impl From<ConnectionError> for GroupError {
 fn advice(code: ErrorCode) -> &'static str {
     match code {
         ErrorCode::InconsistentGroupProtocol => {
-            "; the group's other members have no assignor in common with this one, or it is of another kind"
+            "; the group's other members have no assignor in common with this one, or the group uses another protocol type"
         }
         ErrorCode::InvalidSessionTimeout => {
-            "; session.timeout.ms must lie between the broker's group.min.session.timeout.ms and \
+            "; session.timeout.ms must be between the broker's group.min.session.timeout.ms and \
              group.max.session.timeout.ms"
         }
-        ErrorCode::GroupMaxSizeReached => "; the group has as many members as the broker's group.max.size allows",
+        ErrorCode::GroupMaxSizeReached => "; the group has reached the broker's group.max.size",
         ErrorCode::GroupAuthorizationFailed => "; the principal needs READ on the group",
         _ => "",
     }

@@ -81,7 +81,11 @@ async fn look_up(
 fn read(assignor: Assignor, member: &pillion_wire::messages::join_group::JoinGroupResponseMember) -> Member {
     let name = (member.member_id.as_str(), member.group_instance_id.as_deref());
     decode_member(assignor, name, &member.metadata).unwrap_or_else(|error| {
-        tracing::warn!(member = name.0, error = &error as &dyn std::error::Error, "subscription cannot be read");
+        tracing::warn!(
+            member = name.0,
+            error = &error as &dyn std::error::Error,
+            "a member's subscription cannot be decoded"
+        );
         Member { id: member.member_id.clone(), instance_id: member.group_instance_id.clone(), ..Member::default() }
     })
 }

@@ -334,7 +334,7 @@ impl GroupConsumer {
             }
             _ => return Err(error.into()),
         };
-        tracing::info!(error = &error as &dyn std::error::Error, to = ?start, "position is reset");
+        tracing::info!(error = &error as &dyn std::error::Error, to = ?start, "the position was reset");
         Ok(self.consumer.seek(topic, partition, start)?)
     }
 

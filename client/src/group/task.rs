@@ -349,7 +349,7 @@ impl Asks {
                 .map_err(ClientError::from)
         };
         if let Ok(Err(error)) = tokio::time::timeout(LEAVE_TIMEOUT, left).await {
-            tracing::debug!(error = &error as &dyn std::error::Error, "member could not say that it leaves");
+            tracing::debug!(error = &error as &dyn std::error::Error, "the member could not leave the group");
         }
     }
 
@@ -384,7 +384,7 @@ fn failed(error: ClientError, refused: impl FnOnce(ErrorCode) -> Event) -> Event
             | ConnectionError::Encode { .. }),
         ) => Event::Failed(error.into()),
         error => {
-            tracing::debug!(error = &error as &dyn std::error::Error, "group coordinator cannot be reached");
+            tracing::debug!(error = &error as &dyn std::error::Error, "the group coordinator is unreachable");
             Event::Unreachable
         }
     }

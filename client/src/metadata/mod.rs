@@ -123,9 +123,11 @@ impl Metadata {
         match tokio::time::timeout(wait, search).await {
             Ok(outcome) => outcome,
             Err(_) if matches!(last, ClientError::UnknownTopic { .. }) => Err(last),
-            Err(_) => {
-                Err(ClientError::TimedOut { what: "looking up a topic", waited: wait, source: Some(Box::new(last)) })
-            }
+            Err(_) => Err(ClientError::TimedOut {
+                what: "the topic metadata request",
+                waited: wait,
+                source: Some(Box::new(last)),
+            }),
         }
     }
 

@@ -330,7 +330,7 @@ impl Accumulator {
         }
         for (name, topic) in &mut self.topics {
             while topic.unrouted.front().is_some_and(|pending| pending.deadline <= now) {
-                let last = Some(format!("topic {name} is not known to the cluster"));
+                let last = Some(format!("topic {name} does not exist"));
                 let error = ProduceError::DeliveryTimeout { waited: timeout, may_be_written: false, last };
                 if let Some(pending) = topic.unrouted.pop_front() {
                     self.gate.fail(pending.transaction, &AbortCause::of_record(&error));

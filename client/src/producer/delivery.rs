@@ -28,7 +28,7 @@ impl Watch {
 
 /// Resolves once the record is delivered or has failed. Dropping it changes nothing for the record.
 #[derive(Debug)]
-#[must_use = "a record's failure is told nowhere else"]
+#[must_use = "a failed delivery is reported only through this value"]
 pub struct DeliveryHandle {
     topic: Arc<str>,
     fate: oneshot::Receiver<Result<(i32, i64), ProduceError>>,

@@ -16,7 +16,7 @@ use crate::transaction::AbortCause;
 pub enum ProduceError {
     /// The record can never fit.
     #[error(
-        "record of {bytes} bytes is larger than the {limit} bytes that max.request.size and buffer.memory allow; raise the smaller one, or send less"
+        "a record of {bytes} bytes is larger than the {limit} bytes that max.request.size and buffer.memory allow; raise the smaller setting, or send a smaller record"
     )]
     RecordTooLarge {
         /// Bytes it takes at most.
@@ -26,7 +26,7 @@ pub enum ProduceError {
     },
     /// The broker takes no record of this size.
     #[error(
-        "record that takes {bytes} bytes alone in a batch is larger than {topic} takes; raise max.message.bytes of the topic, or send less"
+        "a batch with only this record has {bytes} bytes, which is too large for topic {topic}; raise the topic's max.message.bytes, or send a smaller record"
     )]
     RecordRefused {
         /// Bytes of the batch that held it alone.
@@ -43,7 +43,7 @@ pub enum ProduceError {
         partition: i32,
     },
     /// The topic has another number of partitions than when the producer began to send to it, and keys must stay.
-    #[error("topic {topic} has {now} partitions and had {before}: keys would go to other partitions")]
+    #[error("topic {topic} has {now} partitions but had {before}, so keys would move to other partitions")]
     PartitionsChanged {
         /// The topic's name.
         topic: String,
@@ -53,7 +53,7 @@ pub enum ProduceError {
         now: usize,
     },
     /// The broker refused the batch for good.
-    #[error("produce to {topic}-{partition} was refused with {code}{}", detail(.message))]
+    #[error("producing to {topic}-{partition} failed with {code}{}", detail(.message))]
     Broker {
         /// The topic's name.
         topic: String,
@@ -65,7 +65,7 @@ pub enum ProduceError {
         message: Option<String>,
     },
     /// The topic cannot be produced to.
-    #[error("topic {topic} cannot be produced to: {code}")]
+    #[error("cannot produce to topic {topic}: {code}")]
     Topic {
         /// The topic's name.
         topic: String,
@@ -73,7 +73,7 @@ pub enum ProduceError {
         code: ErrorCode,
     },
     /// Not delivered in time.
-    #[error("not delivered within {waited:?}{}", last_attempt(.last))]
+    #[error("the record was not delivered within {waited:?}{}", last_attempt(.last))]
     DeliveryTimeout {
         /// The delivery timeout.
         waited: Duration,
@@ -83,14 +83,16 @@ pub enum ProduceError {
         last: Option<String>,
     },
     /// The batch could not be built.
-    #[error("batch cannot be built")]
+    #[error("the record batch cannot be built")]
     Records(#[source] Arc<RecordsError>),
     /// The request could not be sent or its answer not be read, and trying again would not help.
     #[error(transparent)]
     Connection(#[from] ConnectionError),
     /// Sequence numbers and log no longer agree and a batch may have been written: going on could lose or repeat
     /// records. Every later `send` fails, too; make a new producer and start from what was confirmed.
-    #[error("producer cannot go on: {topic}-{partition} answered {code} after an attempt whose outcome is unknown")]
+    #[error(
+        "{topic}-{partition} returned {code} after an attempt whose outcome is unknown; this error is fatal for the producer"
+    )]
     Fatal {
         /// The topic's name.
         topic: String,
@@ -100,20 +102,20 @@ pub enum ProduceError {
         code: ErrorCode,
     },
     /// The record's transaction is aborted: readers of committed records will never see it.
-    #[error("record's transaction is aborted")]
+    #[error("the record's transaction was aborted")]
     TransactionAborted {
         /// Why.
         #[source]
         source: Arc<AbortCause>,
     },
     /// No producer id could be had.
-    #[error("broker gives no producer id: {code}")]
+    #[error("the broker did not assign a producer id: {code}")]
     NoProducerId {
         /// Kafka's error.
         code: ErrorCode,
     },
     /// The producer or its client was shut down.
-    #[error("producer is closed")]
+    #[error("the producer is closed")]
     Closed,
 }
 
@@ -137,5 +139,5 @@ impl ProduceError {
 }
 
 fn last_attempt(last: &Option<String>) -> String {
-    last.as_ref().map_or_else(String::new, |text| format!("; the last attempt: {text}"))
+    last.as_ref().map_or_else(String::new, |text| format!("; last error: {text}"))
 }

@@ -115,7 +115,11 @@ async fn connect(dispatch: &Dispatch, node: i32) {
         return;
     };
     if let Err(error) = dispatch.pool.connection(broker).await {
-        tracing::debug!(broker = node, error = &error as &dyn std::error::Error, "producer cannot reach broker");
+        tracing::debug!(
+            broker = node,
+            error = &error as &dyn std::error::Error,
+            "the producer cannot reach the broker"
+        );
         dispatch.client.metadata.request();
     }
 }

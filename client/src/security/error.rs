@@ -10,7 +10,7 @@ use thiserror::Error;
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum SecurityError {
     /// Not one of the keys.
-    #[error("`{0}` is not a key of a client's security; those are listed in SecurityConfig::KEYS")]
+    #[error("`{0}` is not a supported TLS or SASL setting")]
     Unknown(String),
     /// A value that is none of those there are.
     #[error("{key} = `{value}`: expected {expected}")]
@@ -70,7 +70,7 @@ pub enum CertificateError {
         hint: &'static str,
     },
     /// The text is damaged, or the certificate or key of a kind that is not known.
-    #[error("{key}: cannot be used: {reason}")]
+    #[error("{key} cannot be used: {reason}")]
     Unusable {
         /// The setting.
         key: &'static str,
@@ -78,6 +78,6 @@ pub enum CertificateError {
         reason: String,
     },
     /// The machine has no certificates of authorities.
-    #[error("this machine has no certificates of authorities; name the cluster's in ssl.ca.location (a PEM file)")]
+    #[error("this machine has no CA certificates; set ssl.ca.location to the cluster's CA certificate (a PEM file)")]
     NoSystemCertificates,
 }

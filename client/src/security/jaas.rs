@@ -19,7 +19,8 @@ pub(super) fn credentials(text: &str) -> Result<(String, String), SecurityError>
         return Err(SecurityError::Jaas("expected PlainLoginModule or ScramLoginModule"));
     }
     let rest = rest.trim_start();
-    let options = rest.strip_prefix("required").ok_or(SecurityError::Jaas("expected `required` behind the module"))?;
+    let options =
+        rest.strip_prefix("required").ok_or(SecurityError::Jaas("expected `required` after the login module"))?;
     let (mut username, mut password) = (None, None);
     let mut rest = options.trim_start();
     while !rest.is_empty() {
@@ -28,7 +29,7 @@ pub(super) fn credentials(text: &str) -> Result<(String, String), SecurityError>
         match name.trim() {
             "username" => username = Some(value),
             "password" => password = Some(value),
-            _ => return Err(SecurityError::Jaas("only username and password are known")),
+            _ => return Err(SecurityError::Jaas("only the username and password options are supported")),
         }
         rest = behind.trim_start();
     }

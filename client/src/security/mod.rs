@@ -170,8 +170,8 @@ impl SecurityConfig {
             "ssl.endpoint.identification.algorithm" => self.verifies_host_name = verifies_host_name(value)?,
             _ if value.eq_ignore_ascii_case("PEM") => {}
             _ => {
-                let expected = "PEM; `keytool -exportcert -rfc` writes a keystore's certificates in it, `openssl \
-                                pkcs12 -nodes` those and the key of a PKCS12 file";
+                let expected = "PEM; export a keystore's certificates with `keytool -exportcert -rfc`, or the \
+                                certificates and key of a PKCS12 file with `openssl pkcs12 -nodes`";
                 return Err(SecurityError::Value { key, value: value.to_owned(), expected });
             }
         }
@@ -198,15 +198,15 @@ impl SecurityConfig {
         let mut errors = Vec::new();
         let protocol = self.protocol.name();
         if self.protocol.is_sasl() {
-            let reason = "security.protocol wants SASL; PLAIN, SCRAM-SHA-256 and SCRAM-SHA-512 are known";
+            let reason = "security.protocol requires SASL; use PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512";
             let mut require = |key, is_there: bool, reason| {
                 if !is_there {
                     errors.push(SecurityError::Missing { key, reason });
                 }
             };
             require("sasl.mechanism", self.mechanism.is_some(), reason);
-            require("sasl.username", self.username.is_some(), "security.protocol wants SASL");
-            require("sasl.password", self.password.is_some(), "security.protocol wants SASL");
+            require("sasl.username", self.username.is_some(), "security.protocol requires SASL");
+            require("sasl.password", self.password.is_some(), "security.protocol requires SASL");
         } else {
             let given = [
                 ("sasl.mechanism", self.mechanism.is_some()),
@@ -224,7 +224,7 @@ impl SecurityConfig {
                 (None, Some(_)) => Some("ssl.certificate.location"),
                 _ => None,
             };
-            let reason = "a client's certificate and its key belong together";
+            let reason = "a client certificate and its key must be set together";
             errors.extend(missing.map(|key| SecurityError::Missing { key, reason }));
         } else {
             let given = [&self.authorities, &self.certificate, &self.key].into_iter().flatten().next();
@@ -294,7 +294,7 @@ fn verifies_host_name(value: &str) -> Result<bool, SecurityError> {
         _ => Err(SecurityError::Value {
             key: "ssl.endpoint.identification.algorithm",
             value: value.to_owned(),
-            expected: "https, or none to accept a certificate whatever host it is for",
+            expected: "https, or none to skip host name verification",
         }),
     }
 }

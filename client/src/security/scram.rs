@@ -33,19 +33,19 @@ const CHANNEL: &str = "biws";
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum ScramError {
     /// A message that does not follow RFC 5802.
-    #[error("message {0} of the server is not SCRAM's")]
+    #[error("the server's message {0} is not a valid SCRAM message")]
     Malformed(&'static str),
     /// The server's nonce does not begin with the client's.
-    #[error("the server answered another client's first message")]
+    #[error("the server's nonce does not match this client's nonce")]
     Nonce,
     /// A number of rounds outside what is accepted.
-    #[error("the server wants {0} rounds of hashing, outside 4096 to 65536")]
+    #[error("the server requested {0} SCRAM iterations; expected 4096 to 65536")]
     Iterations(u32),
     /// The server does not know what only the real one can.
-    #[error("the server cannot prove that it knows the password: it is not the broker it claims to be")]
+    #[error("the server failed to prove that it knows the password, so it may be an impostor")]
     Signature,
     /// The server ended the exchange with an error of its own.
-    #[error("the server refused the proof")]
+    #[error("the server rejected the client's proof")]
     Refused,
 }
 

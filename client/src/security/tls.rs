@@ -42,7 +42,7 @@ impl Pem {
                     let file = std::fs::File::open(path)?;
                     std::io::Read::read_to_end(&mut std::io::Read::take(file, PEM_BYTES_MAX + 1), &mut bytes)?;
                     if bytes.len() as u64 > PEM_BYTES_MAX {
-                        return Err(std::io::Error::other("it is larger than 4 MiB; name a PEM file"));
+                        return Err(std::io::Error::other("it is larger than 4 MiB; expected a PEM file"));
                     }
                     Ok(bytes)
                 };
@@ -65,7 +65,7 @@ impl Pem {
             CertificateError::Unusable { key, reason }
         })?;
         if certificates.is_empty() {
-            let hint = "; `keytool -exportcert -rfc` writes a keystore's certificates in it";
+            let hint = "; export a keystore's certificates as PEM with `keytool -exportcert -rfc`";
             return Err(CertificateError::NotFound { key, wanted: "certificate", hint });
         }
         Ok(certificates)
@@ -76,8 +76,11 @@ impl Pem {
         PrivateKeyDer::from_pem_slice(&bytes).map_err(|_| {
             let marker = b"ENCRYPTED";
             let is_encrypted = bytes.windows(marker.len()).any(|part| part == marker);
-            let hint =
-                if is_encrypted { "; the key is encrypted: `openssl pkey -in … -out …` decrypts it" } else { "" };
+            let hint = if is_encrypted {
+                "; the key is encrypted: decrypt it with `openssl pkey -in … -out …`"
+            } else {
+                ""
+            };
             CertificateError::NotFound { key: self.key(), wanted: "private key", hint }
         })
     }

@@ -211,7 +211,10 @@ impl Driver {
                 }
                 Action::Conclude { number, outcome } => self.conclude(number, outcome),
                 Action::Stop(error) => {
-                    tracing::debug!(error = &error as &dyn std::error::Error, "transactional producer cannot go on");
+                    tracing::debug!(
+                        error = &error as &dyn std::error::Error,
+                        "the transactional producer had a fatal error"
+                    );
                     let source = Arc::new(AbortCause::Producer(Box::new(error.clone())));
                     self.shared.end(error);
                     self.producer.dispatch().end(ProduceError::TransactionAborted { source });

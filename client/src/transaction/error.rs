@@ -28,7 +28,7 @@ pub enum TransactionErrorClass {
 pub enum TransactionError {
     /// The transaction is aborted, and with it those begun before this was told: none of their records will be seen by
     /// readers of committed ones. The producer goes on: begin again from what was committed.
-    #[error("transaction of {transactional_id} was aborted; begin again from what was committed")]
+    #[error("the transaction of {transactional_id} was aborted; retry from the last committed state")]
     Aborted {
         /// The producer's transactional id.
         transactional_id: String,
@@ -38,8 +38,8 @@ pub enum TransactionError {
     },
     /// Another producer has taken the transactional id over, or the broker aborted the transaction for its timeout.
     #[error(
-        "producer {transactional_id} is fenced ({api} answered {code}): another one has its transactional id, or a \
-         transaction took longer than transaction.timeout.ms; make a new producer to go on"
+        "producer {transactional_id} is fenced ({api} returned {code}): another producer uses its transactional id, \
+         or a transaction exceeded transaction.timeout.ms; create a new producer to continue"
     )]
     Fenced {
         /// The producer's transactional id.
@@ -50,7 +50,7 @@ pub enum TransactionError {
         code: ErrorCode,
     },
     /// Producer and coordinator no longer agree.
-    #[error("producer {transactional_id} cannot go on: {api} answered {code}; make a new producer")]
+    #[error("{api} returned {code}, which is fatal for producer {transactional_id}; create a new producer")]
     Broken {
         /// The producer's transactional id.
         transactional_id: String,
@@ -62,8 +62,8 @@ pub enum TransactionError {
     /// The coordinator did not tell in time whether it committed. A new producer with this transactional id ends the
     /// transaction one way or the other; read then which.
     #[error(
-        "whether {transactional_id} committed is not known after {waited:?}; make a new producer, then read what is \
-         committed"
+        "the outcome of the commit of {transactional_id} is unknown after {waited:?}; create a new producer, then \
+         read the committed state"
     )]
     OutcomeUnknown {
         /// The producer's transactional id.
@@ -75,7 +75,7 @@ pub enum TransactionError {
         source: Option<Box<ClientError>>,
     },
     /// The cluster does not take it from this client, now or later.
-    #[error("{api} for {transactional_id} was refused with {code}{}", detail(.message))]
+    #[error("{api} for {transactional_id} failed with {code}{}", detail(.message))]
     Refused {
         /// The producer's transactional id.
         transactional_id: String,
@@ -87,7 +87,7 @@ pub enum TransactionError {
         message: Option<String>,
     },
     /// A broker does not speak what transactions take.
-    #[error("transactions of {transactional_id} are not possible with this cluster")]
+    #[error("{transactional_id} cannot use transactions on this cluster")]
     Unsupported {
         /// The producer's transactional id.
         transactional_id: String,
@@ -96,7 +96,7 @@ pub enum TransactionError {
         source: ConnectionError,
     },
     /// No coordinator could be reached, or none was ready, in time; nothing has been begun.
-    #[error("{transactional_id} has no transaction coordinator after {waited:?}")]
+    #[error("no transaction coordinator was found for {transactional_id} within {waited:?}")]
     TimedOut {
         /// The producer's transactional id.
         transactional_id: String,
@@ -107,13 +107,13 @@ pub enum TransactionError {
         source: Option<Box<ClientError>>,
     },
     /// A producer fills one transaction at a time.
-    #[error("{transactional_id} is filling a transaction; commit or abort it before the next one is begun")]
+    #[error("{transactional_id} already has an open transaction; commit or abort it before beginning another")]
     AlreadyOpen {
         /// The producer's transactional id.
         transactional_id: String,
     },
     /// The client was shut down. What was not committed will be aborted by the broker after the transaction timeout.
-    #[error("client is shut down")]
+    #[error("the client is shut down")]
     Closed,
 }
 
@@ -151,7 +151,7 @@ pub enum AbortCause {
     #[error("a record was not delivered")]
     Record(#[source] ProduceError),
     /// The coordinator, of transactions or of the group, refused a part of the transaction.
-    #[error("{api} was answered with {code}")]
+    #[error("{api} failed with {code}")]
     Request {
         /// The API asked.
         api: &'static str,
@@ -170,10 +170,10 @@ pub enum AbortCause {
         source: Option<Box<ClientError>>,
     },
     /// The producer cannot go on; the broker aborts the transaction when its timeout is over.
-    #[error("its producer cannot go on")]
+    #[error("the producer had a fatal error")]
     Producer(#[source] Box<TransactionError>),
     /// The caller aborted it, or dropped it.
-    #[error("its caller aborted it")]
+    #[error("the application aborted the transaction")]
     Caller,
 }
 

@@ -224,7 +224,7 @@ impl std::fmt::Debug for Transaction {
 ///
 /// [`TransactionError::Aborted`] when it could not be committed, and was aborted instead; other errors end the
 /// producer.
-#[must_use = "whether a transaction was committed is told nowhere else"]
+#[must_use = "the outcome of the commit is reported only through this value"]
 pub struct TransactionOutcome {
     told: oneshot::Receiver<Result<(), TransactionError>>,
     dispatch: Arc<Dispatch>,

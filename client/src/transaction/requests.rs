@@ -122,7 +122,7 @@ pub(super) fn commit_offsets_codes(response: &TxnOffsetCommitResponse) -> Vec<i1
 pub(super) fn advice(code: ErrorCode) -> Option<&'static str> {
     match code {
         ErrorCode::InvalidTransactionTimeout => {
-            Some("transaction.timeout.ms must be above 0 and no more than the broker's transaction.max.timeout.ms")
+            Some("transaction.timeout.ms must be greater than 0 and at most the broker's transaction.max.timeout.ms")
         }
         ErrorCode::TransactionalIdAuthorizationFailed => Some("the principal needs WRITE on the transactional id"),
         _ => None,

@@ -99,9 +99,9 @@ async fn listener_that_wants_sasl_closes_on_strangers_and_the_protocol_is_named(
 #[tokio::test]
 async fn hostile_servers_are_not_worked_for() {
     for (tokens, part) in [
-        (vec!["r=x,s=c2FsdA==,i=4096"], "another client's"),
-        (vec!["nonsense"], "not SCRAM's"),
-        (vec![""], "not SCRAM's"),
+        (vec!["r=x,s=c2FsdA==,i=4096"], "nonce does not match"),
+        (vec!["nonsense"], "not a valid SCRAM message"),
+        (vec![""], "not a valid SCRAM message"),
     ] {
         let rules = Rules { mechanisms: vec!["SCRAM-SHA-256"], tokens, ..Rules::default() };
         let broker = GuardedBroker::start(rules).await;

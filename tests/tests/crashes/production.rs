@@ -57,7 +57,7 @@ async fn a_broker_that_takes_nothing_for_longer_than_wal_sender_timeout_costs_no
 async fn a_broker_that_is_away_is_said_once_and_all_comes_when_it_is_back() -> Result<()> {
     let mut scene = Scene::set().await?;
     let count = |scene: &Scene, words: &str| scene.connector.log().matches(words).count();
-    let (away, back) = ("waiting for the broker", "the broker is back");
+    let (away, back) = ("waiting for the broker", "the broker is available again");
     let before = (count(&scene, away), count(&scene, back));
     scene.broker.kill().await?;
     wait_for("the connector to say so", || async { Ok((count(&scene, away) > before.0).then_some(())) })

@@ -62,7 +62,7 @@ async fn partitions_added_while_the_connector_is_stopped_halt_it_until_they_are_
     scene.restart_connector()?;
     scene.resume_writers();
     let (status, log) = (scene.connector.ended().await?, scene.connector.log());
-    assert!(!status.success() && log.contains("has 3 partitions and had 2"), "{status}: {log}");
+    assert!(!status.success() && log.contains("has 3 partitions but had 2"), "{status}: {log}");
     scene.restart_connector_with(&["on.partitions.changed=allow"])?;
     scene.end().await
 }

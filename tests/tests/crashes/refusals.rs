@@ -31,7 +31,7 @@ async fn past_a_refused_row(on_error: &'static str) -> Result<Scene> {
     ])?;
     let (status, log) = (scene.connector.ended().await?, scene.connector.log());
     assert!(!status.success() && log.contains("on.error"), "{status}: {log}");
-    assert!(log.contains("the broker refuses the record"), "{log}");
+    assert!(log.contains("the broker rejected the record"), "{log}");
     scene.events_arrive(1).await?;
     let described = pillion(&["topic", "describe", TOPIC, "-b", &scene.broker.address()]).await?;
     assert!(described.contains("123456789"), "{described}");
@@ -45,7 +45,7 @@ async fn past_a_refused_row(on_error: &'static str) -> Result<Scene> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_row_too_large_for_its_topic_stops_the_connector_or_is_left_out() -> Result<()> {
-    past_a_refused_row("on.error=skip").await?.connector.log_with("row left out").await.map(drop)
+    past_a_refused_row("on.error=skip").await?.connector.log_with("row skipped").await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -119,7 +119,7 @@ async fn partitions_added_under_a_running_connector_stop_it_until_that_is_allowe
     // As a supervisor would.
     scene.restart_connector()?;
     let (status, log) = (scene.connector.ended().await?, scene.connector.log());
-    assert!(!status.success() && log.contains("has 3 partitions and had 2"), "{status}: {log}");
+    assert!(!status.success() && log.contains("has 3 partitions but had 2"), "{status}: {log}");
     scene.reader = Reader::of(&scene.broker.address(), 3)?;
     scene.restart_connector_with(&["on.partitions.changed=allow"])?;
     scene.reader.read_all(&rows(&scene.postgres.connect().await?).await?, PATIENCE).await?;

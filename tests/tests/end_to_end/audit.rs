@@ -301,7 +301,7 @@ async fn doctor_and_the_connector_agree_on_a_slot_and_its_progress() -> Result<(
     outbox.until_idle().await?;
     outbox.insert(1..=1, "order").await?;
     outbox.client.batch_execute(advance).await?;
-    outbox.expect_refusal("holds no progress record", "adopt.slot=true").await?;
+    outbox.expect_refusal("has no progress record", "adopt.slot=true").await?;
 
     let mut connector = outbox.connect(&["--adopt-slot"]).await?;
     outbox.insert(2..=2, "order").await?;
@@ -319,7 +319,7 @@ async fn doctor_and_the_connector_agree_on_a_slot_and_its_progress() -> Result<(
 async fn doctor_and_a_polling_connector_agree_on_its_progress() -> Result<()> {
     let outbox = Outbox::new(&["source.mode=polling", "poll.interval.ms=20", "ui.listen=none"]).await?;
     outbox.insert(1..=1, "order").await?;
-    outbox.expect_refusal("no progress record says", "snapshot=initial").await?;
+    outbox.expect_refusal("no progress record shows", "snapshot=initial").await?;
     let mut connector = outbox.connect(&["--set", "snapshot=initial"]).await?;
     outbox.until_delivered(1).await?;
     connector.terminate().await?;

@@ -46,7 +46,7 @@ async fn an_outbox_is_looked_at_pruned_and_published_again() -> Result<()> {
     let mut relay = Program::start_silent("pillion cdc", connector(&postgres, &address, &[])?)?;
     wait_for("the connector", || async {
         let ready = json(&postgres, &address, &["doctor", "--json"]).await?;
-        Ok((ready["ready"] == true && ready.to_string().contains("streamed from by")).then_some(()))
+        Ok((ready["ready"] == true && ready.to_string().contains("is in use by")).then_some(()))
     })
     .await
     .with_context(|| relay.log())?;
@@ -80,7 +80,7 @@ async fn an_outbox_is_looked_at_pruned_and_published_again() -> Result<()> {
 
     let republish = ["outbox", "republish", "--from", "00000000-0000-0000-0000-000000000003"];
     let (is_done, _, stderr) = pillion(&postgres, &address, &republish).await?;
-    ensure!(!is_done && stderr.contains("stop that connector first"), "{stderr}");
+    ensure!(!is_done && stderr.contains("Stop that connector first"), "{stderr}");
     relay.terminate().await?;
     // The cluster's volume is gone.
     broker = Cluster::start(&Kind::first()?).await?;
@@ -106,7 +106,7 @@ async fn the_doctor_says_what_is_wrong_with_the_cluster_and_leaves_no_topic_ther
 
     let replicated = ["doctor", "--set", "topic.creation.default.replication.factor=3"];
     let (is_well, stdout, _) = pillion(&postgres, &address, &replicated).await?;
-    let expected = "correct topic.creation.default.partitions and topic.creation.default.replication.factor";
+    let expected = "Check topic.creation.default.partitions, topic.creation.default.replication.factor";
     ensure!(!is_well && stdout.contains(expected), "{stdout}");
     let (_, stdout, _) = pillion(&postgres, &address, &["doctor", "--set", "delivery=at-least-once"]).await?;
     ensure!(stdout.contains("not needed: delivery is at-least-once"), "{stdout}");
@@ -117,7 +117,8 @@ async fn the_doctor_says_what_is_wrong_with_the_cluster_and_leaves_no_topic_ther
 
     broker.kill().await?;
     let (is_well, stdout, stderr) = pillion(&postgres, &address, &["doctor"]).await?;
-    let is_named = stdout.contains(&format!("no broker at {address}")) && stdout.contains("check bootstrap.servers");
+    let is_named =
+        stdout.contains(&format!("no broker is reachable at {address}")) && stdout.contains("Check bootstrap.servers");
     ensure!(!is_well && is_named && stderr.contains("one check failed"), "{stdout}{stderr}");
     Ok(())
 }

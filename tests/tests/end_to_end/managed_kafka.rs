@@ -151,7 +151,7 @@ async fn doctor_and_connector_agree_on_a_progress_topic_that_must_be_created_by_
     let topic = log.split_whitespace().find(|word| word.starts_with("__pillion-progress-")).unwrap();
     let admin = client(setup.broker.address()).await?.admin();
     admin.create_topics(vec![NewTopic::new(topic)], PATIENCE).await?.remove(0).result?;
-    let warning = "alter the topic to cleanup.policy=compact";
+    let warning = "Change the topic's configuration to cleanup.policy=compact";
     let doctor = setup.json(&["doctor"], &[]).await?;
     ensure!(doctor["ready"] == true && doctor.to_string().contains(warning), "{doctor}");
     setup.insert(10, 10).await?;

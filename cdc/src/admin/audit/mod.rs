@@ -85,7 +85,7 @@ pub enum AuditError {
     #[error("{0}; check bootstrap.servers, and that the connector's user may read and describe its topics")]
     Cluster(String),
     /// A temporary file.
-    #[error("cannot use a temporary file; set TMPDIR to a writable directory with room for 300 bytes per event")]
+    #[error("cannot use a temporary file; set TMPDIR to a writable directory with space for 300 bytes per event")]
     TemporaryFile(#[from] std::io::Error),
     /// Another repair would publish the same events.
     #[error("another repair of this outbox is running; wait for it to finish")]

@@ -127,10 +127,10 @@ impl fmt::Display for Unverifiable {
             Unverifiable::Compaction => "compaction may have removed the event",
             Unverifiable::RowFilter => "the publication's row filter may have excluded the row",
             Unverifiable::Skipped => "on.error=skip may have skipped the row",
-            Unverifiable::Unroutable => "no record can be made of the row, and it has no dead letter",
+            Unverifiable::Unroutable => "the row cannot be converted to a record, and it has no dead letter",
             Unverifiable::AmbiguousId => "the row has no id, or shares it with another row",
             Unverifiable::IncompleteTopic => {
-                "the topic has an open transaction, was truncated during the audit, or hides its settings"
+                "the topic has an open transaction, was truncated during the audit, or its configuration cannot be read"
             }
         })
     }

@@ -70,9 +70,9 @@ async fn a_column_of_transaction_ids_is_asked_where_there_is_one_and_xmin_where_
 #[test]
 fn a_record_of_another_history_is_refused() {
     let restored = seen(&progress(1001, 0), 599, None).unwrap_err();
-    assert!(restored.to_string().contains("failed over with a loss"), "{restored}");
+    assert!(restored.to_string().contains("lost commits in a failover"), "{restored}");
     let of_a_stream = Progress { snapshot: None, ..progress(1001, 0) };
-    assert!(seen(&of_a_stream, 700, None).unwrap_err().to_string().contains("not one of polling"));
+    assert!(seen(&of_a_stream, 700, None).unwrap_err().to_string().contains("not from a polling connector"));
 }
 
 #[tokio::test]

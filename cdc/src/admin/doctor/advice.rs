@@ -19,19 +19,19 @@ pub(super) async fn settings(client: &Client, warnings: &mut Vec<String>) -> Res
         let (name, value): (String, i64) = (row.try_get(0)?, row.try_get(1)?);
         match (name.as_str(), value) {
             ("max_slot_wal_keep_size", -1) => warnings.push(
-                "max_slot_wal_keep_size is -1: while no connector runs, the slot keeps log until the disk is full and the database stops; set it to what the disk can spare (ALTER SYSTEM SET max_slot_wal_keep_size = '50GB'), and alert on the slot's retained log".to_owned(),
+                "max_slot_wal_keep_size is -1: while the connector is down, the slot retains WAL until the disk is full and the database stops. Set a limit that fits the disk (ALTER SYSTEM SET max_slot_wal_keep_size = '50GB'), and alert on the slot's retained WAL".to_owned(),
             ),
             ("wal_sender_timeout", value) if value > 0 && u128::from(value.unsigned_abs()) < SENDER_TIMEOUT_MIN.as_millis() => {
                 warnings.push(format!(
-                    "wal_sender_timeout is {value} ms: a moment's pause ends the stream; set it to 10 s or more"
+                    "wal_sender_timeout is {value} ms, so a short pause ends the replication connection. Set it to 10 s or more"
                 ));
             }
             ("wal_sender_timeout", 0) => warnings.push(
-                "wal_sender_timeout is 0: a connector that vanished holds the slot until TCP gives up; set it to 60 s"
+                "wal_sender_timeout is 0, so a connector that becomes unreachable holds the slot until TCP times out. Set it to 60 s"
                     .to_owned(),
             ),
             ("idle_replication_slot_timeout", value) if value > 0 => warnings.push(format!(
-                "idle_replication_slot_timeout is {value} s: a connector that is away for longer loses its slot, and rows with it; set it to 0"
+                "idle_replication_slot_timeout is {value} s: if the connector is down for longer, PostgreSQL invalidates the slot and unpublished rows are lost from the stream. Set it to 0"
             )),
             _ => {}
         }
@@ -50,7 +50,7 @@ pub(super) async fn slot(client: &Client, source: &Source, warnings: &mut Vec<St
     }
     if state.wal_status.as_deref() == Some("unreserved") {
         warnings.push(format!(
-            "slot {} is about to be lost: it holds back more log than max_slot_wal_keep_size allows, and the next checkpoint removes it; start the connector, or raise the setting, now",
+            "slot {} is about to be invalidated: it retains more WAL than max_slot_wal_keep_size allows, and the next checkpoint removes that WAL. Start the connector or raise the setting now",
             source.slot
         ));
     }
@@ -62,7 +62,7 @@ pub(super) fn filters(catalog: &Catalog, publication: &str) -> Vec<String> {
     let filtered = catalog.tables.iter().filter_map(|table| {
         let filter = table.members.iter().find_map(|member| member.published.as_ref()?.filter.as_ref())?;
         Some(format!(
-            "publication {publication} leaves out rows of table {} for which not {filter}: they are never published, and never pruned",
+            "publication {publication} excludes the rows of table {} that do not match {filter}. They are never published and never pruned",
             table.name()
         ))
     });

@@ -34,10 +34,11 @@ pub(super) async fn check(config: &ConnectorConfig) -> Vec<Finding> {
             return findings;
         }
         Ok(Err(error)) => causes::text(&error),
-        Err(_) => format!("no answer within {} s", TIMEOUT.as_secs()),
+        Err(_) => format!("no response within {} s", TIMEOUT.as_secs()),
     };
-    let message =
-        format!("no broker at {servers} ({reason}): check bootstrap.servers, and that one runs (`pillion run`)");
+    let message = format!(
+        "no broker is reachable at {servers} ({reason}). Check bootstrap.servers, or start a broker with `pillion run`"
+    );
     vec![Finding { check: Check::Broker, verdict: Verdict::Failed, message }]
 }
 
@@ -53,19 +54,19 @@ async fn topics(client: &Client, config: &ConnectorConfig) -> Finding {
         Ok(mut outcomes) => outcomes.pop().map_or(Ok(()), |outcome| outcome.result),
         Err(error) => Err(error),
     };
-    let Err(error) = outcome else { return Finding::passed(Check::Topics, "missing topics are made".to_owned()) };
+    let Err(error) = outcome else { return Finding::passed(Check::Topics, "missing topics can be created".to_owned()) };
     match error.error_code() {
-        Some(ErrorCode::TopicAlreadyExists) => Finding::passed(Check::Topics, "missing topics are made".to_owned()),
+        Some(ErrorCode::TopicAlreadyExists) => Finding::passed(Check::Topics, "missing topics can be created".to_owned()),
         Some(ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed) => Finding {
             check: Check::Topics,
             verdict: Verdict::Warning,
-            message: "topics may not be created: allow CREATE on the topics, or make each topic that rows are routed to, the progress topic and the dead-letter topic beforehand".to_owned(),
+            message: "the connector is not authorized to create topics. Allow CREATE on the topics, or create the event topics, the progress topic and the dead-letter topic in advance".to_owned(),
         },
         _ => Finding {
             check: Check::Topics,
             verdict: Verdict::Failed,
             message: format!(
-                "topics cannot be created ({}): correct topic.creation.default.partitions and topic.creation.default.replication.factor, and the other topic.creation.default.* settings that the cluster's policy demands",
+                "topics cannot be created ({}). Check topic.creation.default.partitions, topic.creation.default.replication.factor, and any other topic.creation.default.* setting that the cluster's policy requires",
                 causes::text(&error)
             ),
         },
@@ -92,7 +93,7 @@ async fn progress(client: &Client, config: &ConnectorConfig) -> Vec<Finding> {
     }
     let Err(error) = progress_topic::create(&admin, &name(SYSTEM_ID), creation, true).await else { return Vec::new() };
     let message = format!(
-        "the progress topic {} cannot be created ({}): create it with cleanup.policy=compact, or set progress.topic.prefix and topic.creation.default.* to values that the cluster allows",
+        "the progress topic {} cannot be created ({}). Create it with cleanup.policy=compact, or set progress.topic.prefix and topic.creation.default.* to values that the cluster allows",
         name("<system id>"),
         causes::text(&error)
     );
@@ -112,7 +113,7 @@ async fn transactions(client: &Client, config: &ConnectorConfig) -> Finding {
             check: Check::Transactions,
             verdict: Verdict::Failed,
             message: format!(
-                "transaction.timeout.ms={} is above the broker's transaction.max.timeout.ms: lower it",
+                "transaction.timeout.ms={} exceeds the broker's transaction.max.timeout.ms. Lower transaction.timeout.ms",
                 config.kafka.transaction_timeout.as_millis()
             ),
         },
@@ -120,7 +121,7 @@ async fn transactions(client: &Client, config: &ConnectorConfig) -> Finding {
             check: Check::Transactions,
             verdict: Verdict::Failed,
             message: format!(
-                "the cluster gives no transactions ({}): allow WRITE and DESCRIBE on transactional ids with the prefix pillion-, or set delivery=at-least-once",
+                "the connector cannot use transactions on this cluster ({}). Allow WRITE and DESCRIBE on transactional ids with the prefix pillion-, or set delivery=at-least-once",
                 causes::text(&error)
             ),
         },

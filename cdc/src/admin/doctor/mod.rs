@@ -69,11 +69,11 @@ impl Check {
         let tables = || source.tables.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         match self {
             Check::Server => "wal_level is logical".to_owned(),
-            Check::Role => "may replicate".to_owned(),
-            Check::Capacity => "there is room for the slot and its session".to_owned(),
+            Check::Role => "the role can replicate".to_owned(),
+            Check::Capacity => "a replication slot and a WAL sender are available".to_owned(),
             Check::Publication => format!("{} publishes inserts", source.publication),
             Check::Tables => format!("{} published", tables()),
-            Check::Columns => "as the router's options name them".to_owned(),
+            Check::Columns => "the configured columns exist".to_owned(),
             Check::Slot => format!("{} is ready", source.slot),
             _ => "fine".to_owned(),
         }
@@ -127,7 +127,7 @@ pub async fn examine_database(config: &ConnectorConfig) -> Vec<Finding> {
     };
     found.of(Check::Connection, Verdict::Failed, causes::text(&error));
     for check in &Check::OF_POSTGRES[1..] {
-        found.of(*check, Verdict::Skipped, "the database cannot be asked".to_owned());
+        found.of(*check, Verdict::Skipped, "the database cannot be queried".to_owned());
     }
     found.sorted(&config.source())
 }
@@ -165,7 +165,7 @@ impl Found {
         let client = control.client();
         self.connection(client, config).await?;
         for check in Check::OF_REPLICATION {
-            self.0.push(Finding::passed(check, "not needed: rows are polled".to_owned()));
+            self.0.push(Finding::passed(check, "not needed with source.mode=polling".to_owned()));
         }
         if let Some(holder) = identity::holder(client, &config.slot).await? {
             self.0.push(Finding::passed(Check::Role, format!("{} is polled by {holder}", config.slot)));
@@ -174,7 +174,7 @@ impl Found {
             (Catalog::of(client, &config.tables, &config.publication).await?, Options::new(config));
         let mut failures = preflight::unreadable(client, &catalog).await?;
         if failures.is_empty() {
-            self.0.push(Finding::passed(Check::Tables, format!("{} may be read", names(&catalog))));
+            self.0.push(Finding::passed(Check::Tables, format!("{} can be read", names(&catalog))));
         }
         failures.extend(columns::check(&catalog, config));
         for table in &catalog.tables {
@@ -208,7 +208,7 @@ impl Found {
         advice::slot(client, &source, &mut warnings).await?;
         self.warn(Check::Slot, warnings);
         if let Some(holder) = preflight::holder(client, &source.slot).await? {
-            self.0.push(Finding::passed(Check::Slot, format!("{} is streamed from by {holder}", source.slot)));
+            self.0.push(Finding::passed(Check::Slot, format!("{} is in use by {holder}", source.slot)));
         }
         let mut warnings = failover::warnings(client, &source.slot).await?;
         advice::settings(client, &mut warnings).await?;
@@ -217,7 +217,7 @@ impl Found {
             match advice::emitters(client, &catalog, prefix).await? {
                 (true, message) => self.of(Check::Role, Verdict::Warning, message),
                 (false, message) if self.0.iter().all(|found| found.check != Check::Role) => {
-                    self.of(Check::Role, Verdict::Passed, format!("may replicate; {message}"));
+                    self.of(Check::Role, Verdict::Passed, format!("the role can replicate; {message}"));
                 }
                 _ => {}
             }
@@ -229,7 +229,7 @@ impl Found {
     async fn replication(&mut self, control: &Control, config: &ConnectorConfig) {
         let has_failed = |check| self.0.iter().any(|found| found.check == check && found.verdict == Verdict::Failed);
         if has_failed(Check::Role) || has_failed(Check::Capacity) {
-            return self.of(Check::Replication, Verdict::Skipped, "the role may not, or there is no room".to_owned());
+            return self.of(Check::Replication, Verdict::Skipped, "the role or capacity check failed".to_owned());
         }
         match connect(control.url(), &config.slot).await {
             Ok((server, _)) => {

@@ -17,7 +17,7 @@ pub(super) async fn warnings(
         outbox.attribute(&options.event_id).is_some_and(|id| INTEGER_TYPES.contains(&id.column.type_id));
     if options.column.is_none() && !has_integer_id {
         warnings.push(format!(
-            "rows of table {table} are ordered by their transactions' first writes: of two that one poll finds, the one that committed later may come first; name a column filled by clock_timestamp() or a sequence in polling.column. Add it in two steps, which does not rewrite the table: `ALTER TABLE {quoted_table} ADD COLUMN inserted_at timestamptz, ALTER COLUMN inserted_at SET DEFAULT clock_timestamp()`"
+            "rows of table {table} are ordered by each transaction's first write, so within one poll a later commit may be published first. Set polling.column to a column filled by clock_timestamp() or a sequence. This adds one without rewriting the table: `ALTER TABLE {quoted_table} ADD COLUMN inserted_at timestamptz, ALTER COLUMN inserted_at SET DEFAULT clock_timestamp()`"
         ));
     }
     if let Some((column, (default, _))) =
@@ -25,7 +25,7 @@ pub(super) async fn warnings(
         && ["now()", "CURRENT_TIMESTAMP", "transaction_timestamp()"].iter().any(|begun| default.contains(begun))
     {
         warnings.push(format!(
-            "column {column} of table {table} is {default} by default, the time at which a transaction began: of two that one poll finds, the one that committed later may come first; run `ALTER TABLE {quoted_table} ALTER COLUMN {} SET DEFAULT clock_timestamp()`",
+            "column {column} of table {table} defaults to {default}, the transaction's start time, so within one poll a later commit may be published first. Run `ALTER TABLE {quoted_table} ALTER COLUMN {} SET DEFAULT clock_timestamp()`",
             identifier(column)
         ));
     }
@@ -34,12 +34,12 @@ pub(super) async fn warnings(
         let quoted = identifier(column);
         if !default.contains("pg_current_xact_id()") {
             warnings.push(format!(
-                "column {column} of table {table} is not filled by itself: every poll reads all rows that lack their transaction's id; run `ALTER TABLE {quoted_table} ALTER COLUMN {quoted} SET DEFAULT pg_current_xact_id()`"
+                "column {column} of table {table} does not default to the transaction id, so every poll reads all rows that lack one. Run `ALTER TABLE {quoted_table} ALTER COLUMN {quoted} SET DEFAULT pg_current_xact_id()`"
             ));
         }
         if !is_indexed {
             warnings.push(format!(
-                "column {column} of table {table} has no index: each poll after a commit reads the whole table; run `CREATE INDEX CONCURRENTLY ON {quoted_table} ({quoted})`"
+                "column {column} of table {table} has no index, so each poll after a commit reads the whole table. Run `CREATE INDEX CONCURRENTLY ON {quoted_table} ({quoted})`"
             ));
         }
     }

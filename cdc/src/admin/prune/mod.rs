@@ -144,7 +144,7 @@ async fn prune_table(
         // Dropping takes the whole table for a moment: whoever has it has it for the next partition too, and
         // inserts should not wait again for nothing.
         if !is_kept && is_in_use {
-            pruned.kept.push(format!("{} waits for the next time too", leaf.table));
+            pruned.kept.push(format!("{} is left for the next run because another partition is in use", leaf.table));
         } else if !is_kept {
             let outcome = whole_partitions::drop_one(client, &leaf, options, &mut pruned).await?;
             is_in_use = outcome == whole_partitions::Outcome::InUse;

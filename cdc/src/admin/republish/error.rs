@@ -17,7 +17,7 @@ pub enum RepublishError {
     Control(#[from] ControlError),
     /// A connector is at work.
     #[error(
-        "a connector runs as {slot}, {holder}: stop that connector first, or events of one key would arrive out of order"
+        "a connector is running as {slot}, {holder}. Stop that connector first; otherwise events with the same key would arrive out of order"
     )]
     Running {
         /// The slot, or the name under which rows are polled.
@@ -26,14 +26,14 @@ pub enum RepublishError {
         holder: String,
     },
     /// The event is in none of the tables.
-    #[error("no table has the event {id}: it may be pruned; name a later one, or a time")]
+    #[error("event {id} is not in any outbox table; it may have been pruned. Pass a later event or a time to --from")]
     NoEvent {
         /// Its id.
         id: String,
     },
     /// Positions mean nothing to a table.
     #[error(
-        "rows cannot be found by position {lsn}: that needs the extension pg_walinspect (PostgreSQL 15; CREATE EXTENSION pg_walinspect, and GRANT pg_read_server_files to the role). Without it, name the id of the first event that is missing (`pillion outbox status` shows the last one published) or a time"
+        "finding rows by WAL position {lsn} requires the extension pg_walinspect (PostgreSQL 15 or later). Run CREATE EXTENSION pg_walinspect and GRANT pg_read_server_files to the role, or pass --from a time or the id of the first missing event (`pillion outbox status` shows the last published one)"
     )]
     NoWalInspect {
         /// The position.
@@ -41,7 +41,7 @@ pub enum RepublishError {
     },
     /// The log from there on is not there any more, or not for us.
     #[error(
-        "the log from position {lsn} on cannot be read ({reason}): name the id of the first event that is missing (`pillion outbox status` shows the last one published) or a time"
+        "the WAL from position {lsn} cannot be read ({reason}). Pass --from a time or the id of the first missing event (`pillion outbox status` shows the last published one)"
     )]
     NoWal {
         /// The position.
@@ -68,7 +68,7 @@ pub enum RepublishError {
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// The cluster.
-    #[error("{}; what is not certain to be stored begins with event {from}: go on with --from {from}, or, with several tables, run the same command again", causes::text(.source))]
+    #[error("{}. Events from {from} onward may not have been stored. Resume with --from {from}, or, with several tables, run the same command again", causes::text(.source))]
     Publish {
         /// The first event that is not acknowledged.
         from: String,
@@ -99,7 +99,7 @@ fn row_message(id: &str) -> String {
     match id {
         "" => "an outbox table cannot be read".to_owned(),
         _ => format!(
-            "event {id} cannot be published; leave such rows out with on.error=skip. Those before it are published"
+            "event {id} cannot be published (earlier events were published; set on.error=skip to skip such rows)"
         ),
     }
 }

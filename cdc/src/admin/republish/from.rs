@@ -20,7 +20,7 @@ pub enum RepublishFrom {
 
 /// A text that is none of them.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("expected a position (16/B374D848), a time (2026-01-31T12:00:00Z), or an event's id")]
+#[error("expected a WAL position (16/B374D848), a time (2026-01-31T12:00:00Z) or an event id")]
 pub struct FromError;
 
 impl FromStr for RepublishFrom {

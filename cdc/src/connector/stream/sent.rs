@@ -153,12 +153,14 @@ impl Instruments {
             messages: meter
                 .u64_counter(conventions::MESSAGING_CLIENT_SENT_MESSAGES)
                 .with_unit("{message}")
-                .with_description("Records given to the broker.")
+                .with_description("Number of records sent to the broker.")
                 .build(),
             duration: meter
                 .f64_histogram(conventions::MESSAGING_CLIENT_OPERATION_DURATION)
                 .with_unit("s")
-                .with_description("From the first record's being handed to the producer until their commit is known.")
+                .with_description(
+                    "Time from passing the first record to the producer until the commit is acknowledged.",
+                )
                 .with_boundaries(conventions::DURATION_BOUNDARIES.to_vec())
                 .build(),
         }

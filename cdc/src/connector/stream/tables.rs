@@ -87,7 +87,7 @@ impl Tables {
         match self.by_id.get(&id) {
             Some(Table { state: TableState::Classified(Membership::Other), .. }) => Ok(None),
             None if !self.has_forgotten => {
-                Err(ConnectorError::Protocol(format!("a row of table {id}, never described")))
+                Err(ConnectorError::Protocol(format!("a row of table {id} without a preceding Relation message")))
             }
             table => Ok(table),
         }
@@ -125,7 +125,8 @@ impl Tables {
                 continue;
             }
             let (table, operation) = (table.name, operation.name());
-            let message = "an outbox table takes inserts and deletes only; others of this kind are ignored silently";
+            let message =
+                "an outbox table supports only inserts and deletes; this operation is ignored and is not logged again";
             match self.invalid_operation {
                 InvalidOperation::Error => tracing::error!(%table, operation, message),
                 _ => tracing::warn!(%table, operation, message),
@@ -138,7 +139,7 @@ impl Tables {
 /// Why a row of a table of [`Membership::Unknown`] goes to `on.error`.
 pub(super) fn unknown_table(table: &str) -> String {
     format!(
-        "table {table} has the outbox's columns, and the catalogs no longer show whether it was the outbox, or one of its partitions or children. To publish its rows, add it to the outbox's entry in table.include.list, as in public\\.(outbox|outbox_2025)"
+        "table {table} has the outbox's columns, and the system catalogs no longer show whether it was the outbox, or one of its partitions or children. To publish its rows, add it to the outbox's entry in table.include.list, as in public\\.(outbox|outbox_2025)"
     )
 }
 

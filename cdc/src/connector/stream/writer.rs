@@ -396,5 +396,5 @@ fn not_committed(error: PublishError) -> Ended {
 }
 
 fn log_skipped(position: &RowPosition, reason: &(dyn Error + Send + Sync)) {
-    tracing::warn!(row = %position, reason = causes::text(reason), "row left out (on.error=skip)");
+    tracing::warn!(row = %position, reason = causes::text(reason), "row skipped (on.error=skip)");
 }

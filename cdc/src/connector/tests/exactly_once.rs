@@ -184,7 +184,7 @@ async fn another_event_where_the_last_published_one_stood_halts_the_connector() 
     *running.cluster.progress.lock() = kept;
     let error = running.task.await.unwrap().unwrap_err();
     assert!(matches!(error, ConnectorError::OtherHistory(_)), "{error}");
-    assert!(error.to_string().contains("id a, and is x now"), "{error}");
+    assert!(error.to_string().contains("id a, but the row at its position now has id x"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -40,7 +40,7 @@ pub enum ControlError {
         source: tokio_postgres::Error,
     },
     /// It does not let us in.
-    #[error("{url} refuses the connection: {reason}")]
+    #[error("{url} rejected the connection: {reason}")]
     Refused {
         /// The address, without a password.
         url: String,
@@ -56,7 +56,7 @@ pub enum ControlError {
         reason: String,
     },
     /// It is too old.
-    #[error("{url} is PostgreSQL {version}; version 14 or later is needed")]
+    #[error("{url} is PostgreSQL {version}; version 14 or later is required")]
     Version {
         /// The address, without a password.
         url: String,
@@ -67,7 +67,7 @@ pub enum ControlError {
     #[error("a query failed")]
     Query(#[from] tokio_postgres::Error),
     /// An answer that cannot be understood.
-    #[error("the server answered `{0}` where a position was asked for")]
+    #[error("the server returned `{0}` instead of a WAL position")]
     Answer(String),
 }
 
@@ -181,7 +181,7 @@ fn refused(url: &PostgresUrl, source: tokio_postgres::Error) -> ControlError {
         // PgBouncer reports a wrong password as a protocol violation.
         Some(answer) if is_final(answer.code()) || answer.message().ends_with("authentication failed") => {
             let hint = match refusal::hint(answer.message()) {
-                "" => "; check user, password, database and pg_hba.conf",
+                "" => "; check the user, the password, the database name and pg_hba.conf",
                 hint => hint,
             };
             ControlError::Refused { url: url.to_string(), reason: format!("{}{hint}", answer.message()) }
@@ -191,9 +191,9 @@ fn refused(url: &PostgresUrl, source: tokio_postgres::Error) -> ControlError {
             let text = causes::text(&source);
             let hint = match text.contains("channel binding") {
                 true => {
-                    "channel_binding=require takes TLS, a password, and scram-sha-256 in pg_hba.conf; else set channel_binding=prefer"
+                    "channel_binding=require needs TLS, a password, and scram-sha-256 in pg_hba.conf. Configure these, or set channel_binding=prefer"
                 }
-                false => "check user and password of postgres.url, PGPASSWORD or the password file",
+                false => "check the user and password in postgres.url, PGPASSWORD or the password file",
             };
             let reason = format!("{text}; {hint}");
             ControlError::Refused { url: url.to_string(), reason }

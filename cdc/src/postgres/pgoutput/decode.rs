@@ -40,7 +40,7 @@ pub enum DecodeError {
         field: &'static str,
     },
     /// It goes on after its last field.
-    #[error("pgoutput message `{tag}` has {count} bytes after its end")]
+    #[error("pgoutput message `{tag}` has {count} unexpected trailing bytes")]
     TrailingBytes {
         /// The message's tag.
         tag: char,
@@ -48,7 +48,7 @@ pub enum DecodeError {
         count: usize,
     },
     /// A length or count is negative, or a marker is not one of those the format has.
-    #[error("pgoutput message `{tag}` has the impossible {field} {value}")]
+    #[error("pgoutput message `{tag}` has an invalid {field}: {value}")]
     Impossible {
         /// The message's tag.
         tag: char,
@@ -66,7 +66,7 @@ pub enum DecodeError {
         field: &'static str,
     },
     /// A tag that protocol version 1 does not have.
-    #[error("pgoutput message with the unknown tag 0x{0:02x}; the session asked for protocol version 1")]
+    #[error("pgoutput message has the unknown tag 0x{0:02x}; the session requested protocol version 1")]
     UnknownTag(u8),
     /// No bytes at all.
     #[error("empty pgoutput message")]

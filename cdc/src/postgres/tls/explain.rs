@@ -28,7 +28,7 @@ pub(crate) fn explain(error: &(dyn Error + 'static), settings: &TlsSettings, hos
 /// The server has no TLS, and it is asked for.
 pub(crate) fn no_tls(mode: TlsMode) -> String {
     format!(
-        "the server has no TLS, and sslmode={} asks for it: set ssl = on with ssl_cert_file and ssl_key_file in postgresql.conf, or, on a network that is trusted, use sslmode=disable",
+        "the server does not support TLS, but sslmode={} requires it. Set ssl = on, ssl_cert_file and ssl_key_file in postgresql.conf, or use sslmode=disable on a trusted network",
         mode.name()
     )
 }
@@ -37,7 +37,7 @@ fn of_rustls(error: &rustls::Error, settings: &TlsSettings, host: &str) -> Strin
     match error {
         rustls::Error::InvalidCertificate(certificate) => of_certificate(certificate, settings, host),
         rustls::Error::AlertReceived(alert) => format!(
-            "the server broke off the TLS handshake ({alert:?}): if it asks for a certificate, name one that its ssl_ca_file has signed, with sslcert and sslkey"
+            "the server aborted the TLS handshake ({alert:?}). If it requires a client certificate, set sslcert and sslkey to one signed by a CA in its ssl_ca_file"
         ),
         other => format!("TLS failed: {other}"),
     }
@@ -46,29 +46,29 @@ fn of_rustls(error: &rustls::Error, settings: &TlsSettings, host: &str) -> Strin
 fn of_certificate(error: &CertificateError, settings: &TlsSettings, host: &str) -> String {
     match error {
         CertificateError::UnknownIssuer => format!(
-            "the server's certificate is signed by no authority in {}: name the file with the right one in sslrootcert (managed databases offer it for download), or sslrootcert=system for a public one",
+            "the server's certificate is not signed by any CA in {}. Set sslrootcert to the right CA certificate file (managed databases offer it for download), or use sslrootcert=system for a public CA",
             settings.roots_name()
         ),
         CertificateError::NotValidForName => format!(
-            "the server's certificate is not for {host}: connect by a name that it has, have the server's certificate made anew, or check the authority alone with sslmode=verify-ca"
+            "the server's certificate is not valid for {host}. Connect with a host name that it lists, reissue the certificate, or skip the host name check with sslmode=verify-ca"
         ),
         CertificateError::NotValidForNameContext { presented, .. } => {
             let names = match presented.len() {
-                0 => "no name (a common name does not count, it needs a subjectAltName)".to_owned(),
+                0 => "no host name (it needs a subjectAltName; the common name is ignored)".to_owned(),
                 _ => presented.iter().take(5).cloned().collect::<Vec<_>>().join(", "),
             };
             format!(
-                "the server's certificate is not for {host} but for {names}: connect by a name that it has, have it made anew, or check the authority alone with sslmode=verify-ca"
+                "the server's certificate is not valid for {host}; it lists {names}. Connect with a host name that it lists, reissue the certificate, or skip the host name check with sslmode=verify-ca"
             )
         }
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-            "the server's certificate has expired: renew it (ssl_cert_file), and reload the server".to_owned()
+            "the server's certificate has expired. Renew it (ssl_cert_file) and reload the server".to_owned()
         }
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-            "the server's certificate is not valid yet: set this machine's clock".to_owned()
+            "the server's certificate is not valid yet. Check this machine's clock".to_owned()
         }
         other => format!(
-            "the server's certificate cannot be trusted ({other}): have it made anew as a leaf certificate, version 3, that an authority signs; one that signs itself will not do"
+            "the server's certificate cannot be trusted ({other}). Reissue it as an X.509 version 3 leaf certificate signed by a CA; a self-signed certificate is not accepted"
         ),
     }
 }

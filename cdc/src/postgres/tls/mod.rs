@@ -29,7 +29,7 @@ use settings::Roots;
 pub(crate) enum TlsError {
     /// No file of root certificates.
     #[error(
-        "sslmode={mode} needs the certificate of the authority that signed the server's: name its file with sslrootcert, put it at {expected}, or trust the system's authorities with sslrootcert=system"
+        "sslmode={mode} needs the CA certificate that signed the server's certificate. Set sslrootcert to its file, put it at {expected}, or trust the system's CA certificates with sslrootcert=system"
     )]
     NoRoots {
         /// The mode.
@@ -49,7 +49,7 @@ pub(crate) enum TlsError {
     },
     /// The system has no certificates.
     #[error(
-        "sslrootcert=system: this system has no certificate authorities ({0}); install ca-certificates, or name a file"
+        "sslrootcert=system is set, but this system has no CA certificates ({0}). Install ca-certificates, or set sslrootcert to a file"
     )]
     System(String),
     /// A certificate and a key that do not belong together, and the like.
@@ -83,7 +83,7 @@ impl TlsSettings {
         let key = read_pem(&key, PrivateKeyDer::from_pem_slice)
             .map_err(|error| file("sslkey", &key, format!("{error}; expected an unencrypted private key in PEM")))?;
         builder.with_client_auth_cert(chain, key).map_err(|source| TlsError::Rustls {
-            context: "the certificate of sslcert and the key of sslkey cannot be used together",
+            context: "the certificate in sslcert and the key in sslkey cannot be used together",
             source,
         })
     }
@@ -106,7 +106,7 @@ impl TlsSettings {
             Roots::File(path) => {
                 let (added, _) = roots.add_parsable_certificates(certificates("sslrootcert", &path)?);
                 if added == 0 {
-                    return Err(file("sslrootcert", &path, "no certificate in it can be used".to_owned()));
+                    return Err(file("sslrootcert", &path, "the file contains no usable certificate".to_owned()));
                 }
             }
             Roots::Missing(expected) => {
@@ -123,10 +123,10 @@ fn certificates(option: &'static str, path: &Path) -> Result<Vec<CertificateDer<
     let read = read_pem(path, |bytes| CertificateDer::pem_slice_iter(bytes).collect::<Result<Vec<_>, _>>());
     match read {
         Ok(found) if found.is_empty() => {
-            Err(file(option, path, "there is no certificate in it; expected PEM".to_owned()))
+            Err(file(option, path, "the file contains no certificate; expected PEM".to_owned()))
         }
         Ok(found) => Ok(found),
-        Err(error) => Err(file(option, path, format!("{error}; expected a readable file in PEM"))),
+        Err(error) => Err(file(option, path, format!("{error}; expected a readable PEM file"))),
     }
 }
 

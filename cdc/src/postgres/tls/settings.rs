@@ -48,7 +48,7 @@ pub enum SettingsError {
     #[error("channel_binding={0} is unknown: expected disable, prefer or require")]
     ChannelBinding(String),
     /// Nothing to bind to.
-    #[error("channel_binding=require needs TLS, and sslmode=disable has none: set sslmode=verify-full")]
+    #[error("channel_binding=require needs TLS, but sslmode=disable turns it off. Set sslmode=verify-full")]
     NothingToBind,
     /// An option of libpq's that is not built.
     #[error("{name} is not supported: {instead}")]
@@ -130,11 +130,12 @@ impl TlsSettings {
             Some(other) => return Err(SettingsError::ChannelBinding(printable(other))),
         };
         if given("sslpassword").is_some() {
-            let instead = "decrypt the key first, with `openssl pkey -in KEY -out PLAIN`, and guard the file";
+            let instead =
+                "decrypt the key first, with `openssl pkey -in KEY -out PLAIN`, and restrict the file's permissions";
             return Err(SettingsError::Unsupported { name: "sslpassword", instead });
         }
         if given("sslnegotiation").is_some_and(|value| value != "postgres") {
-            let instead = "leave it out; a server that takes direct TLS takes the other way too";
+            let instead = "remove it; a server that accepts direct TLS also accepts the default negotiation";
             return Err(SettingsError::Unsupported { name: "sslnegotiation=direct", instead });
         }
         let root_certificates = given("sslrootcert").map(PathBuf::from);

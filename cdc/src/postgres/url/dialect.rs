@@ -103,7 +103,7 @@ pub(super) fn translate(parts: Parts) -> Result<Translation, PostgresUrlError> {
             }
             ("loginTimeout", _) => parameters.set_default("connect_timeout", value),
             ("schema" | "currentSchema", _) if !matches!(value.as_str(), "" | "public") => warnings.push(format!(
-                "{name} in the Postgres address does not select the outbox table; name the schema in table.include.list, as in {}.outbox",
+                "{name} in the PostgreSQL URL does not select the outbox table; name the schema in table.include.list, as in {}.outbox",
                 printable(value)
             )),
             _ => {}

@@ -61,22 +61,22 @@ pub struct PostgresUrl {
 #[derive(Debug, Error)]
 pub enum PostgresUrlError {
     /// Not an address.
-    #[error("the Postgres address cannot be read; expected postgresql://user:password@host:port/database")]
+    #[error("the PostgreSQL URL is invalid; expected postgresql://user:password@host:port/database")]
     Syntax(#[source] tokio_postgres::Error),
     /// The address is empty, and the environment names no host either.
-    #[error("the Postgres address names {0} hosts; expected postgresql://user@host/database, or set PGHOST")]
+    #[error("the PostgreSQL URL names {0} hosts; expected postgresql://user@host/database, or set PGHOST")]
     Hosts(usize),
     /// No user.
-    #[error("the Postgres address names no user; expected postgresql://user@host/database, or set PGUSER")]
+    #[error("the PostgreSQL URL names no user; expected postgresql://user@host/database, or set PGUSER")]
     NoUser,
     /// A password that is not text.
-    #[error("the Postgres password is not UTF-8")]
+    #[error("the PostgreSQL password is not UTF-8")]
     Password,
     /// An `@` behind the first: what was taken for the host or database is the rest of a password.
-    #[error("the Postgres address has more than one @; in a password write it as %40")]
+    #[error("the PostgreSQL URL has more than one @; in a password write it as %40")]
     AtSign,
     /// An invalid or unsupported part of the address, about TLS or anything else. The message names it.
-    #[error("the Postgres address: {0}")]
+    #[error("invalid PostgreSQL URL: {0}")]
     Tls(#[from] SettingsError),
 }
 

@@ -53,9 +53,9 @@ fn addresses_that_cannot_work_are_refused() {
         ("postgresql://me@db/shop?sslmode=most", "verify-full"),
         ("postgresql://me@db/shop?sslmode=require&sslrootcert=system", "use sslmode=verify-full"),
         ("host=db user=me channel_binding=always", "expected disable, prefer or require"),
-        ("host=db user=me sslmode=disable channel_binding=require", "set sslmode=verify-full"),
+        ("host=db user=me sslmode=disable channel_binding=require", "Set sslmode=verify-full"),
         ("host=db user=me sslpassword=s3cr3t", "decrypt the key"),
-        ("postgresql://me@db/shop?sslnegotiation=direct", "leave it out"),
+        ("postgresql://me@db/shop?sslnegotiation=direct", "remove it"),
     ] {
         let error = parse(text).unwrap_err();
         assert!(matches!(error, PostgresUrlError::Tls(_)) && error.to_string().contains(expected), "{error}");

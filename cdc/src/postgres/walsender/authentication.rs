@@ -20,8 +20,8 @@ pub(super) const SASL: i32 = 10;
 const SASL_CONTINUE: i32 = 11;
 const SASL_FINAL: i32 = 12;
 
-const NO_PROOF: &str = "the server broke off authentication without a proof that it knows the password";
-const NOTHING_TO_BIND: &str = "channel_binding=require needs TLS (ssl = on) and a server certificate signed with RSA or ECDSA; see to that, or set channel_binding=prefer";
+const NO_PROOF: &str = "the server ended authentication without proving that it knows the password";
+const NOTHING_TO_BIND: &str = "channel_binding=require needs TLS (ssl = on) and a server certificate signed with RSA or ECDSA. Configure the server accordingly, or set channel_binding=prefer";
 
 /// Who connects, and to whom.
 pub(super) struct Credentials<'a> {
@@ -49,7 +49,7 @@ impl Walsender {
             (OK, _) => return Ok(()),
             (CLEAR_TEXT | MD5 | SASL, _) if password.is_empty() => {
                 return Err(refused(
-                    "the server asks for a password, and postgres.url has none; add it there, to PGPASSWORD or to the password file",
+                    "the server requires a password, but postgres.url has none. Add it to the URL, PGPASSWORD or the password file",
                 ));
             }
             (_, end_point) if offers(SCRAM_SHA_256) => {
@@ -68,7 +68,7 @@ impl Walsender {
             }
             _ => {
                 return Err(refused(
-                    "the server asks for GSSAPI, SSPI or OAuth; set scram-sha-256 or cert in pg_hba.conf",
+                    "the server requires GSSAPI, SSPI or OAuth authentication, which is not supported. Use scram-sha-256 or cert in pg_hba.conf",
                 ));
             }
         }
@@ -86,7 +86,7 @@ impl Walsender {
         scram.update(&self.expect(SASL_CONTINUE).await?)?;
         self.send(|bytes| frontend::sasl_response(scram.message(), bytes)).await?;
         let proved = scram.finish(&self.expect(SASL_FINAL).await?);
-        proved.map_err(|_| refused("the server does not know the password either: it is not the one it says it is"))
+        proved.map_err(|_| refused("the server failed to prove that it knows the password, so it may be an impostor"))
     }
 
     async fn expect(&mut self, expected: i32) -> Result<Bytes, WalsenderError> {
@@ -106,11 +106,13 @@ impl Walsender {
 fn without_binding(code: i32) -> &'static str {
     match code {
         OK => {
-            "channel_binding=require: the server lets the role in without a password, so nothing is bound; set scram-sha-256 in pg_hba.conf, or channel_binding=prefer"
+            "channel_binding=require is set, but the server accepts the role without a password, so there is no channel binding. Use scram-sha-256 in pg_hba.conf, or set channel_binding=prefer"
         }
-        SASL => "channel_binding=require: the address has no password, or the server offers no SCRAM-SHA-256-PLUS",
+        SASL => {
+            "channel_binding=require is set, but the URL has no password or the server does not offer SCRAM-SHA-256-PLUS"
+        }
         _ => {
-            "channel_binding=require: the server asks for a password in another way than scram-sha-256; set that in pg_hba.conf and set the password anew with password_encryption = 'scram-sha-256'"
+            "channel_binding=require is set, but the server uses a password method other than scram-sha-256. Use scram-sha-256 in pg_hba.conf, and set the password again with password_encryption = 'scram-sha-256'"
         }
     }
 }

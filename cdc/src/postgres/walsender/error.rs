@@ -10,23 +10,23 @@ use crate::postgres::pgoutput::DecodeError;
 #[derive(Debug, Error)]
 pub(crate) enum WalsenderError {
     /// The server is unreachable, restarting, or out of connections. Another attempt may succeed.
-    #[error("no replication connection")]
+    #[error("reading from PostgreSQL failed")]
     Lost(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// Another connection holds the slot.
     #[error("the replication slot is in use: {reason}")]
     SlotBusy { reason: String },
     /// The server refuses permanently. `hint` gives the fix, or is empty.
-    #[error("Postgres refused replication: {reason}{hint}")]
+    #[error("{reason}{hint}")]
     Refused { reason: String, hint: &'static str },
     /// A message that is not `pgoutput`.
-    #[error("a message from Postgres cannot be read")]
+    #[error("a message from PostgreSQL cannot be decoded")]
     Decode(#[from] DecodeError),
 }
 
 impl From<io::Error> for WalsenderError {
     fn from(error: io::Error) -> WalsenderError {
         WalsenderError::Lost(match error.kind() {
-            io::ErrorKind::UnexpectedEof => "the server closed the stream without a word: its log says why (if `terminating walsender process due to replication timeout`, raise wal_sender_timeout)".into(),
+            io::ErrorKind::UnexpectedEof => "the server closed the connection without an error message. Check the server log; if it shows `terminating walsender process due to replication timeout`, raise wal_sender_timeout".into(),
             _ => error.into(),
         })
     }

@@ -138,5 +138,5 @@ fn of_server(fields: &[u8]) -> WalsenderError {
 }
 
 pub(super) fn malformed(what: &str) -> WalsenderError {
-    WalsenderError::Lost(format!("the server sent {what} that its protocol does not allow").into())
+    WalsenderError::Lost(format!("the server sent {what} that the PostgreSQL protocol does not allow").into())
 }

@@ -44,8 +44,8 @@ pub(crate) async fn connect(url: &PostgresUrl) -> Result<(Socket, Option<Vec<u8>
         return if mode == TlsMode::Prefer { Ok((Box::new(tcp), None)) } else { Err(refused(no_tls(mode))) };
     }
     let config = url.tls().client_config().map_err(|error| refused(causes::text(&error)))?;
-    let name = ServerName::try_from(host.clone())
-        .map_err(|_| refused(format!("{host} is not a name that a certificate can have")))?;
+    let name =
+        ServerName::try_from(host.clone()).map_err(|_| refused(format!("{host} is not a valid host name for TLS")))?;
     let encrypted = TlsConnector::from(Arc::new(config)).connect(name, tcp).await;
     let encrypted =
         encrypted.map_err(|error| explain(&error, url.tls(), &host).map_or_else(|| error.into(), refused))?;

@@ -50,9 +50,9 @@ async fn what_is_required_and_not_to_be_had_is_refused_before_a_password_is_sent
     for (said, password, expected) in [
         (request(OK, b""), "secret", "without a password"),
         ([frame(b'N', b"Mwelcome\0\0"), request(OK, b"")].concat(), "secret", "without a password"),
-        (request(CLEAR_TEXT, b""), "secret", "in another way than scram-sha-256"),
-        (request(MD5, b"salt"), "secret", "in another way than scram-sha-256"),
-        (request(SASL, PLAIN), "secret", "no SCRAM-SHA-256-PLUS"),
+        (request(CLEAR_TEXT, b""), "secret", "other than scram-sha-256"),
+        (request(MD5, b"salt"), "secret", "other than scram-sha-256"),
+        (request(SASL, PLAIN), "secret", "does not offer SCRAM-SHA-256-PLUS"),
         (request(SASL, PLUS), "", "no password"),
     ] {
         let (error, heard) = not_let_in(Require, password, &said).await;
@@ -63,8 +63,8 @@ async fn what_is_required_and_not_to_be_had_is_refused_before_a_password_is_sent
 #[tokio::test]
 async fn no_server_is_believed_that_breaks_off_its_proof() {
     for (then, expected) in [
-        (request(OK, b""), "without a proof"),
-        (request(CLEAR_TEXT, b""), "without a proof"),
+        (request(OK, b""), "without proving"),
+        (request(CLEAR_TEXT, b""), "without proving"),
         (frame(b'Z', b"I"), "does not allow"),
         (frame(b'E', b"SFATAL\0C28P01\0Mno\0\0"), "no (SQLSTATE 28P01)"),
     ] {

@@ -73,7 +73,7 @@ pub(crate) async fn progress_or_other_system(
 
 async fn within<T>(asking: impl Future<Output = Result<T, String>>) -> Result<T, String> {
     let asked = tokio::time::timeout(TIMEOUT, asking).await;
-    asked.unwrap_or_else(|_| Err(format!("no answer within {} s", TIMEOUT.as_secs())))
+    asked.unwrap_or_else(|_| Err(format!("no response within {} s", TIMEOUT.as_secs())))
 }
 
 async fn connect(config: &ConnectorConfig) -> Result<KafkaClient, String> {

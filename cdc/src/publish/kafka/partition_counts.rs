@@ -23,8 +23,8 @@ const HEADERS_MAX: usize = 128;
 /// A topic in which keys would move.
 #[derive(Debug, PartialEq, Eq, Error)]
 #[error(
-    "topic {topic} has {now} partitions and had {before}: keys would go to other partitions; let its readers finish what \
-     is there, then run with on.partitions.changed=allow until a row has been published to it"
+    "topic {topic} has {now} partitions but had {before}, so keys would move to other partitions. Let its consumers \
+     read the existing records, then run with on.partitions.changed=allow until a row has been published to it"
 )]
 pub(super) struct PartitionsChanged {
     pub(super) topic: String,

@@ -180,5 +180,5 @@ pub(crate) async fn unsafe_settings(admin: &Admin, topic: &str, creation: &Topic
         })
         .collect();
     let differing = (!differing.is_empty()).then(|| differing.join(", "))?;
-    Some(format!("the progress topic {topic} could lose its record: alter the topic to {differing}"))
+    Some(format!("the progress topic {topic} could lose its record. Change the topic's configuration to {differing}"))
 }

@@ -26,7 +26,7 @@ impl TopicRules {
     pub(super) fn refusal(&self, event: &OutboxEvent) -> Option<String> {
         let topic = &event.topic;
         if self.is_compacted && event.key.is_none() {
-            return Some(format!("the record has no key, which the compacted topic {topic} needs"));
+            return Some(format!("the record has no key, but the compacted topic {topic} requires one"));
         }
         // The connector does not compress: a batch is larger than what it holds.
         let parts = [&event.key, &event.value].into_iter().chain(event.headers.iter().map(|header| &header.value));

@@ -12,7 +12,7 @@ use crate::postgres::{Lsn, ask};
 use crate::source::stored::TransactionIds;
 use crate::source::{ReplicationError, ReplicationEvent};
 
-const FIX: &str = "so it is unknown which rows are published. Start once with --adopt-slot (adopt.slot=true) to count the doubtful rows as published, then run `pillion outbox audit --repair` to publish those that are missing. Or start once with --accept-timeline (accept.timeline=true) to publish every row in the table again";
+const FIX: &str = "so it is unknown which rows are published. Start once with --adopt-slot (adopt.slot=true) to count the uncertain rows as published, then run `pillion outbox audit --repair` to publish those that are missing. Or start once with --accept-timeline (accept.timeline=true) to publish every row in the table again";
 
 /// Why the progress record cannot be trusted.
 #[derive(Debug, thiserror::Error)]
@@ -74,11 +74,11 @@ impl Poller {
         let options = &self.options;
         let is_chosen = options.choices.adopt_slot || options.choices.accept_timeline;
         if has_rows && options.publish_existing && options.has_predecessor && !is_chosen {
-            return Err(refused("another database has published under this slot.name, and this one may be its restored dump, whose rows snapshot=initial would publish again. If it is, start once with snapshot=never and --adopt-slot, then run `pillion outbox audit --repair`. If it is not, start once with --accept-timeline (accept.timeline=true), or give it a slot.name of its own".to_owned()));
+            return Err(refused("another database has published under this slot.name, and this one may be its restored dump, whose rows snapshot=initial would publish again. If it is, start once with snapshot=never and --adopt-slot, then run `pillion outbox audit --repair`. If it is not, start once with --accept-timeline (accept.timeline=true), or give it its own slot.name".to_owned()));
         }
         // A first start looks like one whose progress topic was deleted.
         if has_rows && !options.publish_existing && !options.choices.adopt_slot {
-            return Err(refused("the outbox has rows, and no progress record says whether they are published: start with snapshot=initial to publish them, or once with --adopt-slot (adopt.slot=true) to leave them out".to_owned()));
+            return Err(refused("the outbox has rows, but no progress record shows whether they are published. Start with snapshot=initial to publish them, or start once with --adopt-slot (adopt.slot=true) to skip them".to_owned()));
         }
         let seen = if options.publish_existing { Seen::default() } else { present };
         self.window(look.next, Seen::default(), seen, look).await
@@ -96,8 +96,11 @@ impl Poller {
             return self.redescribe(window, look).await;
         };
         let seen = self.assume(&doubt, &window, look).await?;
-        let rest =
-            if seen.is_nothing() { "every row in the table is published" } else { "doubtful rows count as published" };
+        let rest = if seen.is_nothing() {
+            "every row in the table will be published"
+        } else {
+            "uncertain rows count as published"
+        };
         tracing::warn!(target: LOG_TARGET, "{doubt}: {rest}");
         self.window(window.number, Seen::default(), seen, look).await
     }

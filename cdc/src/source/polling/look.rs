@@ -47,7 +47,7 @@ pub(crate) struct Look {
 /// More is seen than can be kept.
 pub(crate) fn too_many(look: &Look) -> Stopped {
     refused(format!(
-        "transaction {} has been open while more than {AHEAD_MAX} others committed; end it (pg_stat_activity.backend_xid)",
+        "transaction {} has been open while more than {AHEAD_MAX} others committed. End that transaction (see pg_stat_activity.backend_xid)",
         look.horizon
     ))
 }
@@ -74,7 +74,8 @@ impl Poller {
             stored::begin(exported)
         );
         let rows = ask(self.control.client(), &query).await?;
-        let row = rows.first().ok_or_else(|| refused("it answers nothing to a SELECT".to_owned()))?;
+        let row =
+            rows.first().ok_or_else(|| refused("the server returned no row for the snapshot query".to_owned()))?;
         let text = row.get(0).unwrap_or_default().to_owned();
         let (horizon, next) = parse_snapshot(&text)?;
         let is_standby = row.get(1) == Some("t");
@@ -176,7 +177,7 @@ impl Poller {
         let (deadline, mut request_at) = (Instant::now() + FLUSH_TIMEOUT, Some(Instant::now() + FLUSH_REQUEST_DELAY));
         while ask(client, &query).await?.first().and_then(|row| row.get(0)) != Some("t") {
             if Instant::now() > deadline {
-                let reason = format!("the server has not written its log up to {inserted} to disk");
+                let reason = format!("the server has not flushed its WAL up to {inserted}");
                 return Err(Stopped::Error(ReplicationError::Lost(reason.into())));
             }
             if request_at.take_if(|at| Instant::now() >= *at).is_some() {

@@ -286,7 +286,7 @@ impl ReplicationSession for PollingSession {
     async fn next(&mut self) -> Result<ReplicationEvent, ReplicationError> {
         let said = self.events.recv().await;
         let Said { event, .. } =
-            said.unwrap_or_else(|| Err(ReplicationError::Lost("the poller's task ended".into())))?;
+            said.unwrap_or_else(|| Err(ReplicationError::Lost("the polling task ended unexpectedly".into())))?;
         if let ReplicationEvent::Message(crate::postgres::pgoutput::Message::Commit { end_lsn, .. }) = &event {
             self.last = *end_lsn;
         }

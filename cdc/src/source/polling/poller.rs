@@ -133,7 +133,7 @@ impl Poller {
             tracing::warn!(
                 target: LOG_TARGET,
                 transaction = look.horizon,
-                "polling waits: more than {AHEAD_MAX} transactions have committed since this one began; end it (pg_stat_activity.backend_xid)"
+                "polling is waiting for an open transaction: more than {AHEAD_MAX} others have committed since it began. End that transaction (see pg_stat_activity.backend_xid)"
             );
             self.has_said = true;
         }

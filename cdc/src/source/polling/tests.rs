@@ -340,7 +340,7 @@ async fn what_cannot_be_polled_says_why() -> Result<()> {
     let ahead = Window { number: 1, before: seen(0), after: seen(1 << 40), origin: None }.to_text();
     let of_another_mode = Resumed { end: Lsn::new(7), ..Resumed::default() };
     for (url, options, progress, expected) in [
-        (stranger, options(), Resumed::default(), "may not read table public.outbox"),
+        (stranger, options(), Resumed::default(), "lacks the privilege to read table public.outbox"),
         (
             server.url(),
             Options { tables: vec!["lost".parse()?], ..options() },
@@ -348,7 +348,7 @@ async fn what_cannot_be_polled_says_why() -> Result<()> {
             "public.lost does not exist",
         ),
         (server.url(), Options { column: Some("at".to_owned()), ..options() }, Resumed::default(), "no column at"),
-        (server.url(), options(), of_another_mode, "not one of polling"),
+        (server.url(), options(), of_another_mode, "not from a polling connector"),
         (server.url(), options(), Resumed { state: Some(ahead), ..Resumed::default() }, "a failover lost commits"),
     ] {
         let mut reader = Reader::open_at(&url, options, progress).await?;

@@ -125,7 +125,7 @@ pub(crate) struct Window {
 
 /// A text that is no window's.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("the progress record is not one of polling: use another slot.name for it")]
+#[error("the progress record is not from a polling connector. Use another slot.name for polling")]
 pub(crate) struct WindowError;
 
 impl Window {

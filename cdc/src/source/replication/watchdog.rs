@@ -75,7 +75,8 @@ impl Watchdog {
     /// Completes when the watchdog has ended the session.
     pub(super) async fn failed(&mut self) -> ReplicationError {
         let _ = self.failure.wait_for(Option::is_some).await;
-        self.failure().unwrap_or_else(|| ReplicationError::Lost("the watchdog's task ended".into()))
+        self.failure()
+            .unwrap_or_else(|| ReplicationError::Lost("the task that monitors the slot ended unexpectedly".into()))
     }
 
     /// Checks the server now.
@@ -252,7 +253,7 @@ impl Monitor {
 async fn in_time<T>(query: impl Future<Output = Result<T, ControlError>>) -> Result<T, String> {
     match timeout(ANSWER_TIMEOUT, query).await {
         Ok(outcome) => outcome.map_err(|error| causes::text(&error)),
-        Err(_) => Err(format!("the server did not answer within {} s", ANSWER_TIMEOUT.as_secs())),
+        Err(_) => Err(format!("the server did not respond within {} s", ANSWER_TIMEOUT.as_secs())),
     }
 }
 
@@ -282,10 +283,10 @@ impl RetentionWarning {
         self.said_at = Some(retained);
         Some(match left {
             Some(_) => {
-                "the server will give the slot up soon (max_slot_wal_keep_size): rows are written faster than they are published, or the broker is away"
+                "the server will soon invalidate the slot (max_slot_wal_keep_size): rows are written faster than they are published, or the broker is unreachable"
             }
             None => {
-                "the server keeps much log for the slot: rows are written faster than they are published, or the broker is away; max_slot_wal_keep_size bounds what it may take of the disk, at the price of the slot"
+                "the slot retains a large amount of WAL: rows are written faster than they are published, or the broker is unreachable. max_slot_wal_keep_size limits the disk space, but invalidates the slot when it is exceeded"
             }
         })
     }

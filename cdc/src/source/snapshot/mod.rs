@@ -128,13 +128,15 @@ impl SnapshotSource {
         let control = self.slot.prepare(false).await?;
         let (mut server, mut temporary) = connect(control.url(), &self.slot.config.slot).await?;
         let temporary_name = format!("pillion_snapshot_{:016x}", rand::rng().random::<u64>());
-        tracing::info!(target: LOG_TARGET, "taking a snapshot; this waits for transactions that are open");
+        tracing::info!(target: LOG_TARGET, "taking a snapshot; this waits for open transactions to finish");
         // As servers before 15 take it too.
         let create = format!("CREATE_REPLICATION_SLOT {temporary_name} TEMPORARY LOGICAL pgoutput EXPORT_SNAPSHOT");
         let answer = temporary.command(&create).await?;
         let position: Option<Lsn> = answer.get(1).and_then(|position| position.parse().ok());
         let (Some(position), Some(exported)) = (position, answer.get(2)) else {
-            return Err(ReplicationError::Lost("the server made a slot and does not say where".into()));
+            return Err(ReplicationError::Lost(
+                "the server created a slot but did not return its position and snapshot".into(),
+            ));
         };
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         // The snapshot is one of the log on disk: nothing it sees can be taken back.
@@ -220,7 +222,7 @@ impl ReplicationSession for SnapshotSession {
         }
         match &mut self.stream {
             Some(stream) => stream.next().await,
-            None => Err(ReplicationError::Lost("the snapshot broke off".into())),
+            None => Err(ReplicationError::Lost("the snapshot was interrupted".into())),
         }
     }
 
@@ -272,6 +274,6 @@ impl Drop for SnapshotSession {
 pub(crate) fn of_stopped(stopped: Stopped) -> ReplicationError {
     match stopped {
         Stopped::Error(error) => error,
-        Stopped::Unheard => ReplicationError::Lost("nobody listens any more".into()),
+        Stopped::Unheard => ReplicationError::Lost("the connector stopped reading the snapshot".into()),
     }
 }

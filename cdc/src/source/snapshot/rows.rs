@@ -37,7 +37,7 @@ pub(super) async fn begin(
         copied => copied?,
     };
     crate::setup::enable_failover(&source.config.postgres, &source.config.slot).await.map_err(of_control)?;
-    tracing::info!(target: LOG_TARGET, slot = source.config.slot, position = %window.end(), "slot made; rows that were there before it come first");
+    tracing::info!(target: LOG_TARGET, slot = source.config.slot, position = %window.end(), "replication slot created; existing rows are published first");
     let (_, stream) = source.open(None).await?;
     drop(temporary);
     say(&mut poller, &look, Some((&window, None))).await.map_err(of_stopped)?;
@@ -103,6 +103,6 @@ async fn say(poller: &mut Poller, look: &Look, window: Option<(&Window, Option<P
         poller.say(ReplicationEvent::KeepAlive { wal_end, is_urgent: true }, 0).await?;
     }
     poller.end_look().await?;
-    tracing::info!(target: LOG_TARGET, "rows that were there before the slot have been read");
+    tracing::info!(target: LOG_TARGET, "the initial snapshot has been read");
     Ok(())
 }
