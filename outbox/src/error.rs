@@ -4,17 +4,17 @@
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The payload cannot be written as JSON: a map whose keys are no strings, or its own `Serialize` refused.
-    #[error("the payload cannot be written as JSON")]
+    #[error("the payload cannot be serialized as JSON")]
     Json(#[source] serde_json::Error),
     /// The name is not `table` or `schema.table`.
-    #[error("{0:?} is no table's name; write it as table or schema.table, without quotes")]
+    #[error("{0:?} is not a valid table name; write it as table or schema.table, without quotes")]
     TableName(String),
     /// The database refused, or the connection is gone.
     #[cfg(feature = "tokio-postgres")]
-    #[error("the database did not take the row")]
+    #[error("the row could not be inserted")]
     TokioPostgres(#[from] tokio_postgres::Error),
     /// The database refused, or the connection is gone.
     #[cfg(feature = "sqlx")]
-    #[error("the database did not take the row")]
+    #[error("the row could not be inserted")]
     Sqlx(#[from] ::sqlx::Error),
 }

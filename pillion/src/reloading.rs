@@ -41,7 +41,7 @@ impl Reloading {
         let configuration = match (self.reread)() {
             Ok(configuration) => configuration,
             Err(error) => {
-                return tracing::error!("nothing is reloaded: {error:#}");
+                return tracing::error!("the configuration was not reloaded: {error:#}");
             }
         };
         configuration.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
@@ -49,15 +49,23 @@ impl Reloading {
         let mut held_back = match (broker, configuration.broker) {
             (Some(broker), Some(config)) => match broker.reload(config).await {
                 Ok(held_back) => held_back,
-                Err(error) => return tracing::error!(error = &error as &dyn std::error::Error, "nothing is reloaded"),
+                Err(error) => {
+                    return tracing::error!(
+                        error = &error as &dyn std::error::Error,
+                        "the configuration was not reloaded"
+                    );
+                }
             },
             _ => Vec::new(),
         };
         held_back.extend(self.started_with.differing(&configuration.fixed));
         if held_back.is_empty() {
-            tracing::info!("the configuration is reloaded");
+            tracing::info!("the configuration was reloaded");
         } else {
-            tracing::warn!(keys = held_back.join(","), "the configuration is reloaded; these wait for the next start");
+            tracing::warn!(
+                keys = held_back.join(","),
+                "the configuration was reloaded; these keys take effect after a restart"
+            );
         }
     }
 }

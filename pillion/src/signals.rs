@@ -16,7 +16,7 @@ pub(crate) fn stop_on_signal() -> Result<CancellationToken> {
     let told = stop.clone();
     tokio::spawn(async move {
         tokio::select! { _ = terminate.recv() => {}, _ = interrupt.recv() => {} }
-        tracing::info!("stopping; once more ends at once");
+        tracing::info!("shutting down; send the signal again to exit immediately");
         told.cancel();
         tokio::select! { _ = terminate.recv() => {}, _ = interrupt.recv() => {} }
         pillion_trace_context::telemetry::flush_logs();

@@ -28,7 +28,7 @@ pub const DEFAULTS: [(&str, &str); 2] = [("log.durability", "async"), ("log.min.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     /// A setting is unknown, or its value is.
-    #[error("the broker does not take the setting {key}={value}: {reason}")]
+    #[error("the broker rejected the setting {key}={value}: {reason}")]
     Setting {
         /// The key.
         key: String,
@@ -38,7 +38,7 @@ pub enum StartError {
         reason: String,
     },
     /// No directory, no thread or no event loop.
-    #[error("the broker has no place to run: a directory below TMPDIR and a thread are needed")]
+    #[error("cannot create the broker's directory under TMPDIR or run its thread")]
     Place(#[source] io::Error),
     /// The broker itself.
     #[error("the broker did not start")]
@@ -86,7 +86,7 @@ pub async fn start_with(settings: &[(&str, &str)]) -> Result<TestBroker, StartEr
         .map_err(StartError::Place)?;
     // The thread says something, or has panicked, which its message tells.
     let outcome =
-        has_started.await.unwrap_or_else(|_| Err(StartError::Place(io::Error::other("the thread broke off"))));
+        has_started.await.unwrap_or_else(|_| Err(StartError::Place(io::Error::other("the broker's thread panicked"))));
     Ok(TestBroker { address: outcome?, stop: Some(stop), thread: Some(thread), _directory: directory })
 }
 

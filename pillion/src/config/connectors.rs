@@ -110,12 +110,12 @@ fn invalid(config: &ConnectorConfig) -> Vec<String> {
 fn shared_slots(plain: Option<&ConnectorConfig>, others: &[NamedConnector]) -> Vec<String> {
     let mut problems = Vec::new();
     let mut owners = HashMap::new();
-    let plain = plain.map(|config| ("of the plain keys", config));
+    let plain = plain.map(|config| ("with the top-level settings", config));
     for (name, config) in plain.into_iter().chain(others.iter().map(|other| (other.name.as_str(), &other.config))) {
         let (host, port, slot) = (config.postgres.host(), config.postgres.port(), config.slot.clone());
         if let Some(owner) = owners.insert((host.clone(), port, slot.clone()), name) {
             problems.push(format!(
-                "connector {name}: slot {slot} of {host}:{port} is taken by the connector {owner}; give one of them another slot.name"
+                "connector {name}: slot {slot} on {host}:{port} is already used by the connector {owner}; give one of them another slot.name"
             ));
         }
     }
@@ -136,13 +136,16 @@ fn postgres_url(settings: &Settings, problems: &mut Vec<String>) -> Option<Postg
             (pairs.collect::<Vec<_>>().join(" "), first.origin.clone())
         }
         (Some(url), Some((key, _, other))) => {
-            problems.push(format!("postgres.url ({}) and {key} ({}): give one of them", url.origin, other.origin));
+            problems.push(format!(
+                "postgres.url ({}) and {key} ({}) are both set; use only one of them",
+                url.origin, other.origin
+            ));
             return None;
         }
         (None, None) => {
             problems.push(
-                "no database is given: --postgres postgresql://user:password@host:port/database, \
-                 PILLION_POSTGRES_URL, or postgres.url in the file"
+                "no database is configured; pass --postgres postgresql://user:password@host:port/database, set \
+                 PILLION_POSTGRES_URL, or set postgres.url in the configuration file"
                     .to_owned(),
             );
             return None;

@@ -183,7 +183,9 @@ impl Translation {
             let value = value.and_then(|mode| match mode.to_lowercase().as_str() {
                 "initial" | "exported" | "when_needed" => Ok("initial".to_owned()),
                 "no_data" | "never" | "schema_only" => Ok("never".to_owned()),
-                _ => Err("pillion takes a snapshot at the first start or never; use initial or no_data".to_owned()),
+                _ => {
+                    Err("pillion takes a snapshot only at the first start, or never; use initial or no_data".to_owned())
+                }
             });
             self.set(SNAPSHOT, Entry { name, value });
         }

@@ -215,7 +215,7 @@ impl Layers {
         match part {
             Some(part) if !parts.contains(&part) => {
                 let owner = if part == Part::Connector { "the outbox connector" } else { "the broker" };
-                self.problems.push(format!("{origin}: this is for {owner}, which this command does not run"));
+                self.problems.push(format!("{origin}: this setting is for {owner}, which this command does not run"));
             }
             _ => self.add(key, value.trim().to_owned(), origin),
         }
@@ -228,9 +228,9 @@ impl Layers {
             None => {
                 let known: Vec<&str> = self.said.named.keys().map(String::as_str).collect();
                 let known = if known.is_empty() {
-                    "there is none with a name".to_owned()
+                    "no named connectors are configured".to_owned()
                 } else {
-                    format!("there are {}", known.join(", "))
+                    format!("the configured connectors are {}", known.join(", "))
                 };
                 let name = redaction::masked(name);
                 self.problems.push(format!("--connector {name}: no connector has this name; {known}"));

@@ -37,14 +37,14 @@ pub(super) fn read(
     for text in items(&listeners.value) {
         match listener(text) {
             Ok(listener) if found.listeners.iter().any(|other| other.name == listener.name) => {
-                problems.push(format!("listeners ({}): {} is there twice", listeners.origin, listener.name));
+                problems.push(format!("listeners ({}): {} is listed twice", listeners.origin, listener.name));
             }
             Ok(listener) => found.listeners.push(listener),
             Err(reason) => problems.push(format!("listeners ({}): {text}: {reason}", listeners.origin)),
         }
     }
     if found.listeners.is_empty() && problems.is_empty() {
-        problems.push(format!("listeners ({}): name at least one", listeners.origin));
+        problems.push(format!("listeners ({}): expected at least one listener", listeners.origin));
     }
     for (setting, text) in advertised.iter().flat_map(|setting| items(&setting.value).map(move |text| (setting, text)))
     {
@@ -56,8 +56,8 @@ pub(super) fn read(
         if is_unspecified(host_of(&listener.bind)) {
             let name = host_name().unwrap_or_else(|| "127.0.0.1".to_owned());
             found.warnings.push(format!(
-                "listener {} is bound to every address and advertises {name}; if clients cannot reach that, say what they can: \
-                 --listener {}://{}=NAME",
+                "listener {} is bound to all addresses and advertises {name}; if clients cannot reach that name, \
+                 advertise one that they can reach with --listener {}://{}=NAME",
                 listener.name, listener.name, listener.bind
             ));
             listener.advertised = Some(name);
@@ -85,7 +85,7 @@ fn listener(text: &str) -> Result<ListenerConfig, String> {
         Some((bind, advertised)) => (bind, Some(advertised)),
         None => (address, None),
     };
-    let (host, _port) = host_and_port(bind).ok_or("expected HOST:PORT, port 0 picks a free one")?;
+    let (host, _port) = host_and_port(bind).ok_or("expected HOST:PORT; port 0 picks a free port")?;
     // Kafka takes a missing host for every address.
     let bind = if host.is_empty() { format!("0.0.0.0{bind}") } else { bind.to_owned() };
     advertised.map(check_advertised).transpose()?;
@@ -106,11 +106,11 @@ fn check_name(name: &str) -> Result<(), String> {
     let is_name = !name.is_empty()
         && name.bytes().all(|b| b.is_ascii_uppercase() || b.is_ascii_digit() || b == b'_' || b == b'-');
     if !is_name {
-        return Err("a listener's name is made of A-Z, 0-9, _ and -".to_owned());
+        return Err("a listener name may contain only A-Z, 0-9, _ and -".to_owned());
     }
     // Kafka reads these names as protocols: taking them for plain text would promise what is not there.
     if name == "SSL" || name.starts_with("SASL_") {
-        return Err(format!("{name} listeners are not supported: listeners speak plain text"));
+        return Err(format!("{name} listeners are not supported; pillion's listeners use plain text"));
     }
     Ok(())
 }
@@ -118,7 +118,7 @@ fn check_name(name: &str) -> Result<(), String> {
 fn check_advertised(address: &str) -> Result<(), String> {
     let host = host_of(address);
     if host.is_empty() || is_unspecified(host) {
-        return Err(format!("`{address}` cannot be advertised, clients could not connect to it: name a host"));
+        return Err(format!("`{address}` cannot be advertised because clients cannot connect to it; use a host name"));
     }
     let has_port = address.len() > host.len() && !address.ends_with(']');
     if has_port && host_and_port(address).is_none_or(|(_, port)| port == 0) {

@@ -30,14 +30,16 @@ pub(super) fn split(key: &str) -> Option<(&str, &str)> {
 /// What is wrong with the name or the key, in words that follow "connector.<name>.<key>: ".
 pub(super) fn find(name: &str, key: &str) -> Result<&'static str, String> {
     if !is_name(name) {
-        return Err(format!("this cannot name a connector; expected 1 to {NAME_LENGTH_MAX} of a-z 0-9 _"));
+        return Err(format!("invalid connector name; expected 1 to {NAME_LENGTH_MAX} characters from a-z 0-9 _"));
     }
     match keys::find(key) {
         Some((key, Part::Connector)) => Ok(key),
-        Some((_, Part::Broker)) => {
-            Err(format!("this is for the broker, of which there is one; write {key} outside of the connector"))
+        Some((_, Part::Broker)) => Err(format!(
+            "this is a broker setting, which cannot be set per connector; write {key} outside of the connector"
+        )),
+        Some((_, Part::Process)) => {
+            Err(format!("this setting applies to the whole process; write {key} outside of the connector"))
         }
-        Some((_, Part::Process)) => Err(format!("this is for the whole process; write {key} outside of the connector")),
         None => Err(format!("unknown key; {}", keys::suggestion(key))),
     }
 }

@@ -31,7 +31,7 @@ async fn sighup_reloads_what_can_be_changed_and_a_wrong_file_changes_nothing() -
 
     write("log.level = \"info\"\nnum.partitions = 2\nlog.retention.ms = 70000\nui.allow.writes = true\n")?;
     broker.signal(Signal::HUP)?;
-    wait_for("the reload", || async { Ok(broker.log().contains("wait for the next start").then_some(())) }).await?;
+    wait_for("the reload", || async { Ok(broker.log().contains("take effect after a restart").then_some(())) }).await?;
     ensure!(broker.log().contains("num.partitions,ui.allow.writes"), "{}", broker.log());
 
     write("log.level = \"error\"\nnum.partitons = 2\n")?;
@@ -41,7 +41,7 @@ async fn sighup_reloads_what_can_be_changed_and_a_wrong_file_changes_nothing() -
     write("log.level = \"info\"\nnum.partitions = 1\n")?;
     broker.signal(Signal::HUP)?;
     wait_for("the next reload", || async {
-        Ok(broker.log().contains("the configuration is reloaded\"").then_some(()))
+        Ok(broker.log().contains("the configuration was reloaded\"").then_some(()))
     })
     .await?;
     broker.terminate().await

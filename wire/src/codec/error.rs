@@ -6,7 +6,7 @@ use thiserror::Error;
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum DecodeError {
     /// The bytes end before the value does.
-    #[error("{needed} bytes expected, {left} left")]
+    #[error("expected {needed} bytes, but only {left} remain")]
     Truncated {
         /// Bytes the next value takes.
         needed: usize,
@@ -14,7 +14,7 @@ pub enum DecodeError {
         left: usize,
     },
     /// An array claims more elements than the bytes left could hold.
-    #[error("array of {count} elements in {left} bytes")]
+    #[error("an array of {count} elements does not fit in the remaining {left} bytes")]
     ArrayTooLong {
         /// Elements claimed.
         count: usize,
@@ -22,7 +22,7 @@ pub enum DecodeError {
         left: usize,
     },
     /// The decoded form would take more memory than a frame of this size may.
-    #[error("message would take more than its share of memory")]
+    #[error("the decoded message would exceed its memory limit")]
     TooLarge,
     /// A length below zero where null is not allowed, or below −1.
     #[error("length {0} is not allowed here")]
@@ -34,16 +34,16 @@ pub enum DecodeError {
     #[error("string is not UTF-8")]
     InvalidUtf8,
     /// A struct claims more tagged fields than any has.
-    #[error("{0} tagged fields in one struct")]
+    #[error("too many tagged fields in one structure: {0}")]
     TooManyTaggedFields(usize),
     /// A tagged field that is there twice, or behind one with a larger tag.
-    #[error("tagged field {0} is there twice or out of order")]
+    #[error("tagged field {0} is duplicated or out of order")]
     DuplicateTag(u32),
     /// A tagged field that is longer than its content.
-    #[error("tagged field {0} has bytes left over")]
+    #[error("tagged field {0} has trailing bytes")]
     TagNotConsumed(u32),
     /// A version outside the message's range.
-    #[error("version {version} of {message} is not known")]
+    #[error("version {version} of {message} is not supported")]
     UnknownVersion {
         /// The message's name.
         message: &'static str,
@@ -75,7 +75,7 @@ pub enum EncodeError {
     #[error("length {0} does not fit its length field")]
     TooLong(usize),
     /// A version outside the message's range.
-    #[error("version {version} of {message} is not known")]
+    #[error("version {version} of {message} is not supported")]
     UnknownVersion {
         /// The message's name.
         message: &'static str,

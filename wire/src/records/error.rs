@@ -8,7 +8,7 @@ use crate::DecodeError;
 #[derive(Debug, Error)]
 pub enum RecordsError {
     /// Fewer bytes than a header, or than the header says.
-    #[error("batch of {needed} bytes in {left} bytes")]
+    #[error("the batch needs {needed} bytes, but only {left} remain")]
     Truncated {
         /// Bytes the batch takes.
         needed: usize,
@@ -16,13 +16,13 @@ pub enum RecordsError {
         left: usize,
     },
     /// A batch length too small for the header.
-    #[error("batch length {0} is below the header's own")]
+    #[error("batch length {0} is smaller than the batch header")]
     LengthTooSmall(i32),
     /// A format other than v2.
-    #[error("magic {0} is not 2")]
+    #[error("unsupported record format: magic is {0}, expected 2")]
     UnsupportedMagic(i8),
     /// The checksum does not match.
-    #[error("checksum is {actual:08x}, header says {expected:08x}")]
+    #[error("the checksum is {actual:08x}, but the batch header has {expected:08x}")]
     ChecksumMismatch {
         /// CRC-32C the header holds.
         expected: u32,
@@ -30,10 +30,10 @@ pub enum RecordsError {
         actual: u32,
     },
     /// Attribute bits 0–2 name no codec.
-    #[error("compression codec {0} is not known")]
+    #[error("compression codec {0} is unknown")]
     UnknownCompression(u8),
     /// The codec refused the bytes.
-    #[error("records do not decompress")]
+    #[error("the records cannot be decompressed")]
     Compression(#[source] std::io::Error),
     /// Decompressed records go on beyond the limit.
     #[error("records decompress to more than {0} bytes")]
@@ -48,7 +48,7 @@ pub enum RecordsError {
         source: DecodeError,
     },
     /// Bytes behind the last record, or a record longer than it says.
-    #[error("record {index} does not end where its length says")]
+    #[error("record {index} does not match its declared length")]
     RecordLength {
         /// Its position in the batch.
         index: i32,

@@ -94,7 +94,7 @@ fn two_connectors_may_not_have_one_slot_of_a_server() {
     assert_eq!(
         found,
         [
-            "connector payments: slot pillion_orders of db:5432 is taken by the connector orders; give one of them another slot.name"
+            "connector payments: slot pillion_orders on db:5432 is already used by the connector orders; give one of them another slot.name"
         ]
     );
     read(&[
@@ -119,7 +119,7 @@ fn problems_name_the_connector_and_inherited_ones_are_said_once() {
     let expected = [
         "on.error (--set on.error): ",
         "max.row.bytes = `1`",
-        "connector lost: no database is given",
+        "connector lost: no database is configured",
         "connector orders: delivery (--set connector.orders.delivery): ",
         "connector orders: max.bytes.in.flight = `1`",
     ];
@@ -132,9 +132,9 @@ fn problems_name_the_connector_and_inherited_ones_are_said_once() {
 #[test]
 fn keys_and_names_that_cannot_be_are_refused() {
     for (assignment, part) in [
-        ("connector.Orders.slot.name=a", "cannot name a connector"),
+        ("connector.Orders.slot.name=a", "invalid connector name"),
         ("connector.orders.slot.nam=a", "did you mean slot.name?"),
-        ("connector.orders.num.partitions=3", "this is for the broker"),
+        ("connector.orders.num.partitions=3", "this is a broker setting"),
         ("connector.orders=3", "unknown key"),
     ] {
         let mut layers = layers(&[ORDERS]);
@@ -158,7 +158,10 @@ fn one_connector_can_be_picked_and_takes_flags_like_a_plain_one() {
     let mut layers = layers(&[ORDERS, PAYMENTS]);
     layers.select("stock");
     let error = Configuration::read(layers, CONNECTOR).unwrap_err().to_string();
-    assert!(error.contains("--connector stock: no connector has this name; there are orders, payments"), "{error}");
+    assert!(
+        error.contains("--connector stock: no connector has this name; the configured connectors are orders, payments"),
+        "{error}"
+    );
 }
 
 /// The `message.prefix` of each connector, and the warnings.

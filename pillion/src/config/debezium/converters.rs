@@ -35,7 +35,7 @@ pub(super) fn check(translation: &mut Translation) {
         && !matches!(Converter::named(&class), Converter::Text | Converter::Bytes)
     {
         let reason = format!(
-            "pillion writes keys as plain text, and other bytes hash to other partitions; let consumers finish the \
+            "pillion writes keys as plain text, so keys would hash to different partitions; let consumers finish the \
              topics (docs/debezium.md), then set it to {text}"
         );
         translation.refuse(&name, &reason);
@@ -73,7 +73,7 @@ fn value_difference(translation: &Translation, class: &str, text: &str) -> Optio
         (Converter::Text | Converter::Bytes, false) => return None,
         (Converter::Json, true) if !has_schemas => return None,
         (Converter::Json, _) if has_schemas => "it wraps each value in a schema, which pillion does not",
-        (Converter::Json, _) => "it writes the payload as a quoted JSON string, and pillion the payload itself",
+        (Converter::Json, _) => "it writes the payload as a quoted JSON string, but pillion writes the payload itself",
         (Converter::Text | Converter::Bytes, true) => "pillion writes an expanded or enveloped payload as JSON",
         (Converter::Other, _) => "pillion writes the payload itself, without a schema or a registry",
     };
@@ -88,13 +88,16 @@ fn warn_of_defaults(translation: &mut Translation, are_unset: [bool; 3]) {
             "Debezium Server's default is JSON with schemas",
         ),
         // A worker's default for headers is what pillion writes.
-        false => (&["key.converter", "value.converter"], "Debezium then uses the Connect worker's, often JSON"),
+        false => (
+            &["key.converter", "value.converter"],
+            "Debezium then uses the Connect worker's converters, which are often JSON",
+        ),
     };
     let unset: Vec<&str> =
         names.iter().zip(are_unset).filter(|(_, is_unset)| *is_unset).map(|(name, _)| *name).collect();
     if !unset.is_empty() {
         translation.warn(format!(
-            "not in the file: {}. {source}; pillion writes keys, payloads and headers as they are, without quotes or \
+            "not in the file: {}. {source}; pillion writes keys, payloads and headers unchanged, without quotes or \
              schemas. Check that consumers accept that (docs/debezium.md)",
             unset.join(", ")
         ));

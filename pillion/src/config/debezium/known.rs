@@ -18,14 +18,14 @@ pub(super) enum Handling {
     Refused(&'static str),
 }
 
-pub(super) const UNKNOWN: &str = "pillion does not know this key, and so cannot tell whether it changes Debezium's output; \
-                       correct it, or remove it if it does not";
+pub(super) const UNKNOWN: &str = "pillion does not know this key and cannot determine whether it changes Debezium's \
+                       output; correct it, or remove it if it has no effect on the output";
 const TYPES: &str = "pillion formats column types as docs/debezium.md lists them; remove this key if no key, header \
                      or payload has such a type";
 const COLUMNS: &str = "pillion publishes the router's columns unchanged; remove this key if it affects none of them";
 const TABLES: &str = "name the outbox tables in table.include.list, and remove this key";
-const SNAPSHOT: &str = "pillion's snapshot has every row of every outbox table; remove this key";
-const PLUGINS: &str = "Java plugins cannot be run; remove this key if the records are right without them";
+const SNAPSHOT: &str = "pillion's snapshot includes every row of every outbox table; remove this key";
+const PLUGINS: &str = "Java plugins cannot be run; remove this key if the records are correct without them";
 const PARTITIONS: &str = "pillion partitions by the key's murmur2 hash, as Kafka does by default; remove this key";
 const PEM: &str = "pillion reads unencrypted PEM files only; convert the file with openssl, and remove this key";
 const STOPS: &str = "pillion stops at a row that it cannot publish, unless on.error is dead-letter or skip";
@@ -64,14 +64,14 @@ const REFUSED: &[(&str, &[&str], &str)] = &[
     (
         "database.initial.statements",
         &[],
-        "pillion runs no statements of yours; use ALTER ROLE … SET, and remove this key",
+        "pillion does not run custom SQL statements; use ALTER ROLE … SET, and remove this key",
     ),
-    ("database.ssl", &[], "use database.sslmode in place of this key"),
+    ("database.ssl", &[], "use database.sslmode instead of this key"),
     ("database.sslpassword", &[], PEM),
     (
         "database.sslfactory",
         &["org.postgresql.ssl.LibPQFactory", "org.postgresql.ssl.NonValidatingFactory"],
-        "Java classes cannot be run; use database.sslmode and database.sslrootcert in place of this key",
+        "Java classes cannot be run; use database.sslmode and database.sslrootcert instead of this key",
     ),
     (
         "producer.override.partitioner.class",
@@ -224,7 +224,7 @@ fn producer_setting(setting: &str) -> Handling {
     match keys::find(if setting == "connections.max.idle.ms" { IDLE_TIMEOUT } else { setting }) {
         Some((key, Part::Connector)) if is_security || PRODUCER_SETTINGS.contains(&key) => Handling::Setting(key),
         _ if is_security && !matches!(setting, "ssl.protocol" | "ssl.enabled.protocols") => {
-            Handling::Refused("pillion does not have this TLS or SASL setting (docs/configuration.md); remove it")
+            Handling::Refused("pillion does not support this TLS or SASL setting (docs/configuration.md); remove it")
         }
         _ => Handling::Ignored,
     }

@@ -26,8 +26,8 @@ pub(super) fn translate(translation: &mut Translation) -> Tables {
     match keys.into_iter().find_map(|key| translation.entries.remove(key)) {
         Some(entry) => translation.set(TABLE_INCLUDE_LIST, entry),
         None => translation.warn(
-            "table.include.list is not in the file: Debezium then captures every table, pillion public.outbox; \
-             set it if the outbox has another name"
+            "table.include.list is not in the file: Debezium then captures every table, but pillion captures only \
+             public.outbox; set it if the outbox has another name"
                 .to_owned(),
         ),
     }

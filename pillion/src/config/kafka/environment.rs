@@ -75,7 +75,7 @@ impl Variables {
         let is_for_broker = self.given.keys().any(|key| is_brokers(key)) || self.all.contains_key(topics::VARIABLE);
         is_for_broker.then(|| {
             format!(
-                "these variables of Kafka's are not read: {}. Set {KAFKA_ENVIRONMENT}=true to apply them, or \
+                "these Kafka variables are not read: {}. Set {KAFKA_ENVIRONMENT}=true to apply them, or \
                  {KAFKA_ENVIRONMENT}=false to turn this warning off",
                 names.join(", ")
             )

@@ -35,7 +35,7 @@ const NO_TIERS: &str = "pillion has no tiered storage and would delete the recor
     setting and raise the retention";
 
 const NO_CORDON: &str = "pillion has one data directory and creates every partition in it; remove this setting";
-const NO_BROKER: &str = "a controller alone has no topics to serve; start pillion with a broker's settings";
+const NO_BROKER: &str = "a controller-only node serves no topics; start pillion with a broker's settings";
 const NO_ZOOKEEPER: &str = "the data directory of a ZooKeeper cluster cannot be taken over; migrate to KRaft with Kafka \
     3.9 first, or remove this setting and start with an empty directory";
 
@@ -159,6 +159,6 @@ fn asks_for_nothing(key: &str, value: &str) -> bool {
 pub(in crate::config) fn explanation(key: &str, value: &str) -> Option<&'static str> {
     is_broker_key(key).then(|| match handling(key, value) {
         Handling::Refused(reason) => reason,
-        _ => "pillion takes this key of Kafka's only from a server.properties; remove it",
+        _ => "pillion accepts this Kafka key only in a server.properties file; remove it",
     })
 }

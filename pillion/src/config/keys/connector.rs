@@ -16,41 +16,56 @@ const fn with(key: Key, default: &'static str) -> Key {
 }
 
 const SWITCH: &str = "true or false";
-const COLUMN: &str = "a column's name";
-const TOPIC: &str = "a topic's name";
+const COLUMN: &str = "a column name";
+const TOPIC: &str = "a topic name";
 const COUNT: &str = "1 or more, or -1 for the broker's default";
 
 /// The rows: where from, where to, what is promised, then the router's under Debezium's names.
 pub(super) const KEYS: &[Key] = &[
-    key(POSTGRES_URL, "password", "postgresql://user:password@host:port/database", "the database of the outbox"),
-    key("database.hostname", "text", "a host", "Debezium's way to name the database, in place of postgres.url"),
-    key("database.port", "int", "a port", "likewise"),
-    key("database.user", "text", "a role", "likewise"),
-    key("database.password", "password", "a password", "likewise"),
-    key(DATABASE_NAME, "text", "a database", "likewise"),
+    key(
+        POSTGRES_URL,
+        "password",
+        "postgresql://user:password@host:port/database",
+        "the URL of the database that holds the outbox",
+    ),
+    key(
+        "database.hostname",
+        "text",
+        "a host",
+        "the database host; the database.* keys are Debezium's alternative to postgres.url",
+    ),
+    key("database.port", "int", "a port", "the database port, used with database.hostname"),
+    key("database.user", "text", "a role", "the database role, used with database.hostname"),
+    key("database.password", "password", "a password", "the password of database.user"),
+    key(DATABASE_NAME, "text", "a database", "the database name, used with database.hostname"),
     with(
-        key(AUTO_INIT, "boolean", SWITCH, "make table, publication and slot when they are missing; off: on purpose"),
+        key(
+            AUTO_INIT,
+            "boolean",
+            SWITCH,
+            "whether to create the table, publication and slot if they are missing; in production, use `pillion outbox init` instead",
+        ),
         "false",
     ),
     with(
         key(
             BOOTSTRAP_SERVERS,
             "list",
-            "host:port, several with commas",
-            "the cluster to publish to; in `pillion run` its own broker",
+            "comma-separated host:port",
+            "the Kafka cluster to publish to; `pillion run` uses its own broker by default",
         ),
         DEFAULT_BOOTSTRAP,
     ),
-    with(key(SLOT_NAME, "text", "1 to 63 of a-z 0-9 _", "the replication slot"), "pillion"),
+    with(key(SLOT_NAME, "text", "1 to 63 characters from a-z 0-9 _", "the name of the replication slot"), "pillion"),
     with(
-        key(PUBLICATION_NAME, "text", "1 to 63 bytes", "the publication that has the outbox tables"),
+        key(PUBLICATION_NAME, "text", "1 to 63 bytes", "the name of the publication that contains the outbox tables"),
         "pillion_outbox",
     ),
     with(
         key(
             TABLE_INCLUDE_LIST,
             "list",
-            "[schema.]table or regular expression, several with commas",
+            "comma-separated [schema.]table names or regular expressions",
             "the outbox tables",
         ),
         "public.outbox",
@@ -59,13 +74,13 @@ pub(super) const KEYS: &[Key] = &[
         key("message.prefix", "text", "text, or none", "the prefix of pg_logical_emit_message events to publish"),
         "outbox",
     ),
-    with(key(CLIENT_ID, "text", "text", "how the cluster's logs know the connector"), "pillion-cdc"),
+    with(key(CLIENT_ID, "text", "text", "the client id that the connector sends to the cluster"), "pillion-cdc"),
     with(
         key(
             "progress.topic.prefix",
             "text",
-            "1 to 150 of a-z A-Z 0-9 . _ -, not ending in a digit",
-            "the start of the progress topic's name; stored progress is moved when it changes",
+            "1 to 150 characters from a-z A-Z 0-9 . _ -, not ending in a digit",
+            "the prefix of the progress topic's name; stored progress is moved when it changes",
         ),
         "__pillion-progress-",
     ),
@@ -73,7 +88,7 @@ pub(super) const KEYS: &[Key] = &[
         "max.request.size",
         "int",
         "65536 or more",
-        "the largest Produce request in bytes; on.error decides about a larger row; default: 8 MiB, or one larger row",
+        "the maximum size of a Produce request in bytes; on.error applies to a larger row; default: 8 MiB, or one larger row",
     ),
     with(
         key(
@@ -97,11 +112,24 @@ pub(super) const KEYS: &[Key] = &[
         "topic.creation.groups",
         "list",
         "names",
-        "groups of topics with rules of their own, as in Kafka Connect (KIP-158)",
+        "groups of topics with their own creation settings, as in Kafka Connect (KIP-158)",
     ),
-    with(key("topic.creation.default.partitions", "int", COUNT, "partitions of topics that the connector makes"), "-1"),
     with(
-        key("topic.creation.default.replication.factor", "int", COUNT, "replicas of topics that the connector makes"),
+        key(
+            "topic.creation.default.partitions",
+            "int",
+            COUNT,
+            "the number of partitions for topics that the connector creates",
+        ),
+        "-1",
+    ),
+    with(
+        key(
+            "topic.creation.default.replication.factor",
+            "int",
+            COUNT,
+            "the replication factor for topics that the connector creates",
+        ),
         "-1",
     ),
     with(
@@ -109,29 +137,39 @@ pub(super) const KEYS: &[Key] = &[
             "on.partitions.changed",
             "text",
             "stop or allow",
-            "what happens when a topic gets more partitions, which moves keys past what readers have not seen yet",
+            "the action when a topic gains partitions, which moves keys to other partitions and can reorder their events",
         ),
         "stop",
     ),
     with(
-        key("delivery", "text", "exactly-once or at-least-once", "transactions with a progress record, or without"),
+        key(
+            "delivery",
+            "text",
+            "exactly-once or at-least-once",
+            "the delivery guarantee; exactly-once uses Kafka transactions and a progress record",
+        ),
         "exactly-once",
     ),
+    with(key("on.error", "text", "stop, skip or dead-letter", "the action for a row that cannot be published"), "stop"),
     with(
-        key("on.error", "text", "stop, skip or dead-letter", "what becomes of a row that cannot be published"),
+        key(
+            "on.failure",
+            "text",
+            "stop or pause",
+            "the action after a fatal error: stop exits; pause reports the error and retries the connector",
+        ),
         "stop",
     ),
     with(
-        key("on.failure", "text", "stop or pause", "after a fatal error: exit, or report it and retry the connector"),
-        "stop",
+        key("dead.letter.topic", "text", TOPIC, "the topic that receives rows with on.error=dead-letter"),
+        "outbox.dead-letter",
     ),
-    with(key("dead.letter.topic", "text", TOPIC, "where on.error=dead-letter sends rows to"), "outbox.dead-letter"),
     with(
         key(
             "adopt.slot",
             "boolean",
             SWITCH,
-            "take the slot's position for the truth where no progress says more; for one start",
+            "whether to start from the slot's current position when no progress record is stored or the slot was recreated; earlier events are not published; use it for one start, then remove it",
         ),
         "false",
     ),
@@ -139,10 +177,15 @@ pub(super) const KEYS: &[Key] = &[
         "slot.start.lsn",
         "text",
         "0/DA6B708 or 229029640",
-        "begin behind this row, the lsn of Debezium's last offset; for one start",
+        "the lsn of Debezium's last offset; publishing starts after that row; use it for one start, then remove it",
     ),
     with(
-        key("accept.timeline", "boolean", SWITCH, "go on although the server is another one or behind; for one start"),
+        key(
+            "accept.timeline",
+            "boolean",
+            SWITCH,
+            "whether to resume although the database was replaced, changed timeline or lost published commits; use it for one start, then remove it",
+        ),
         "false",
     ),
     with(
@@ -150,7 +193,7 @@ pub(super) const KEYS: &[Key] = &[
             "source.mode",
             "text",
             "replication or polling",
-            "from the write-ahead log, or by SELECT where there is none",
+            "the way rows are read: from the WAL by logical replication, or by polling with SELECT",
         ),
         "replication",
     ),
@@ -159,36 +202,69 @@ pub(super) const KEYS: &[Key] = &[
             "snapshot",
             "text",
             "never or initial",
-            "whether rows that are there at the very first start are published",
+            "whether to publish the rows that already exist at the first start",
         ),
         "never",
     ),
     with(
-        key("commit.interval.ms", "long", "0 to 10", "least time between two Kafka transactions, to spare the disk"),
+        key(
+            "commit.interval.ms",
+            "long",
+            "0 to 10",
+            "the minimum time between two Kafka transaction commits, which limits disk syncs",
+        ),
         "2",
     ),
-    with(key("poll.interval.ms", "long", "1 to 3600000", "time between two looks with source.mode=polling"), "500"),
-    key("polling.column", "text", COLUMN, "orders rows found together by a look; default: the event's time or id"),
-    key("polling.transaction.column", "text", COLUMN, "an indexed column xid8 with which a look reads new rows only"),
+    with(key("poll.interval.ms", "long", "1 to 3600000", "the time between two polls with source.mode=polling"), "500"),
+    key(
+        "polling.column",
+        "text",
+        COLUMN,
+        "the column that orders the rows found by one poll; default: the event's timestamp or id",
+    ),
+    key("polling.transaction.column", "text", COLUMN, "an indexed xid8 column that lets a poll read only new rows"),
     with(
-        key("max.bytes.in.flight", "long", "65536 or more", "bytes sent and not yet acknowledged: bounds memory"),
+        key(
+            "max.bytes.in.flight",
+            "long",
+            "65536 or more",
+            "the maximum number of bytes sent but not yet acknowledged, which bounds memory use",
+        ),
         "8388608",
     ),
     with(
-        key("max.row.bytes", "long", "1024 to 1073741824", "bytes kept of a row; beyond, on.error decides"),
+        key(
+            "max.row.bytes",
+            "long",
+            "1024 to 1073741824",
+            "the maximum size of a row in bytes; on.error applies to a larger row",
+        ),
         "16777216",
     ),
-    with(key("table.field.event.id", "text", COLUMN, "the event's id, sent as header id"), "id"),
-    with(key("table.field.event.key", "text", COLUMN, "the record's key"), "aggregateid"),
-    with(key("table.field.event.type", "text", COLUMN, "the kind of event, sent as header type"), "type"),
-    with(key("table.field.event.payload", "text", COLUMN, "the record's value"), "payload"),
-    key("table.field.event.timestamp", "text", COLUMN, "the record's timestamp; default: the time of commit"),
-    key("table.field.event.schema.version", "text", COLUMN, "must exist; changes nothing of a value without schema"),
+    with(key("table.field.event.id", "text", COLUMN, "the column with the event id, sent as the header id"), "id"),
+    with(key("table.field.event.key", "text", COLUMN, "the column with the record key"), "aggregateid"),
+    with(
+        key("table.field.event.type", "text", COLUMN, "the column with the event type, sent as the header type"),
+        "type",
+    ),
+    with(key("table.field.event.payload", "text", COLUMN, "the column with the record value"), "payload"),
+    key(
+        "table.field.event.timestamp",
+        "text",
+        COLUMN,
+        "the column with the record timestamp; default: the commit time",
+    ),
+    key(
+        "table.field.event.schema.version",
+        "text",
+        COLUMN,
+        "the column with the schema version; it must exist, but has no effect because values have no schema",
+    ),
     key(
         "table.fields.additional.placement",
         "list",
         "column:header|envelope|partition[:alias]",
-        "columns to send beside the payload; default: the event's type as header type",
+        "additional columns to send with the payload; default: the event type as the header type",
     ),
     with(
         key(
@@ -199,18 +275,18 @@ pub(super) const KEYS: &[Key] = &[
         ),
         "true",
     ),
-    with(key("route.by.field", "text", COLUMN, "the column that the topic is named by"), "aggregatetype"),
+    with(key("route.by.field", "text", COLUMN, "the column whose value selects the topic"), "aggregatetype"),
     with(
         key(
             "route.topic.regex",
             "text",
             "a regular expression",
-            "must match the whole of that column, or it is the topic",
+            "the pattern that must match the whole route.by.field value; a value that does not match is used as the topic name",
         ),
         "(?<routedByValue>.*)",
     ),
     with(
-        key("route.topic.replacement", "text", "text with $1 or ${name}", "the topic's name"),
+        key("route.topic.replacement", "text", "text with $1 or ${name}", "the template for the topic name"),
         "outbox.event.${routedByValue}",
     ),
     with(
@@ -218,7 +294,7 @@ pub(super) const KEYS: &[Key] = &[
             "table.field.additional.missing",
             "text",
             "error or ignore",
-            "what happens when a placed column is missing",
+            "the action when a column in table.fields.additional.placement is missing",
         ),
         "error",
     ),
@@ -227,25 +303,43 @@ pub(super) const KEYS: &[Key] = &[
         "false",
     ),
     with(
-        key("table.op.invalid.behavior", "text", "warn, error or fatal", "what an UPDATE of an outbox row does"),
+        key("table.op.invalid.behavior", "text", "warn, error or fatal", "the action when an outbox row is updated"),
         "warn",
     ),
     with(
-        key("tracing.span.context.field", "text", COLUMN, "the column with the trace context; it may be missing"),
+        key(
+            "tracing.span.context.field",
+            "text",
+            COLUMN,
+            "the column with the trace context; the table does not need to have it",
+        ),
         "tracingspancontext",
     ),
-    with(key("tracing.with.context.field.only", "boolean", "true", "a row without a context starts no trace"), "true"),
+    with(
+        key(
+            "tracing.with.context.field.only",
+            "boolean",
+            "true",
+            "whether only rows with a trace context are traced; always true",
+        ),
+        "true",
+    ),
     with(
         key(
             "table.expand.json.payload",
             "boolean",
             SWITCH,
-            "send JSON as Debezium's JsonConverter writes it, not its text",
+            "whether to send the payload as Debezium's JsonConverter writes it, instead of the column's text",
         ),
         "false",
     ),
     with(
-        key("table.json.payload.null.behavior", "text", "ignore or optional_bytes", "what becomes of a null in it"),
+        key(
+            "table.json.payload.null.behavior",
+            "text",
+            "ignore or optional_bytes",
+            "the handling of null values in an expanded payload",
+        ),
         "ignore",
     ),
 ];

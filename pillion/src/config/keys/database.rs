@@ -13,7 +13,11 @@ pub(super) const KEYS: &[Key] = &[
         "disable, prefer, require, verify-ca or verify-full",
         "libpq's sslmode for database.hostname",
     ),
-    key("database.sslrootcert", "a PEM file, or system", "the CA certificates that the database's must be signed by"),
+    key(
+        "database.sslrootcert",
+        "a PEM file, or system",
+        "the CA certificates used to verify the database's certificate",
+    ),
     key("database.sslcert", "a PEM file", "the client certificate for the database"),
-    key("database.sslkey", "a PEM file", "the private key of that certificate"),
+    key("database.sslkey", "a PEM file", "the private key for database.sslcert"),
 ];

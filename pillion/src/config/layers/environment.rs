@@ -39,7 +39,8 @@ impl Layers {
                 Variable::Ignored => {}
                 Variable::Unknown => {
                     let suggestion = keys::variable_suggestion(&name);
-                    self.problems.push(format!("{} in the environment is not known; {suggestion}", printable(&name)));
+                    self.problems
+                        .push(format!("the environment variable {} is unknown; {suggestion}", printable(&name)));
                 }
             }
         }

@@ -57,9 +57,10 @@ fn every_problem_is_reported_with_its_origin() {
         [
             format!("node.id ({file}): expected text, a number, true or false"),
             format!("num.partitons ({file}): unknown key; did you mean num.partitions?"),
-            "PILLION_NUM_PARTITIONZ in the environment is not known; did you mean PILLION_NUM_PARTITIONS?".to_owned(),
+            "the environment variable PILLION_NUM_PARTITIONZ is unknown; did you mean PILLION_NUM_PARTITIONS?"
+                .to_owned(),
             "--set node.id: expected key=value".to_owned(),
-            "--set slot.name: this is for the outbox connector, which this command does not run".to_owned(),
+            "--set slot.name: this setting is for the outbox connector, which this command does not run".to_owned(),
         ]
     );
 }

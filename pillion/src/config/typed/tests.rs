@@ -47,7 +47,7 @@ fn debeziums_keys_name_the_database_too() {
 
     let both = ["database.hostname=db", "postgres.url=postgresql://shop@db/orders"];
     let error = read(&both, CONNECTOR).unwrap_err().to_string();
-    assert!(error.contains("give one of them"), "{error}");
+    assert!(error.contains("use only one of them"), "{error}");
 }
 
 #[test]

@@ -97,7 +97,7 @@ async fn a_configuration_from_a_pipe_survives_a_reload() -> Result<()> {
     command.args(["-c", script]).arg(program::path("pillion")?).arg(data.path()).kill_on_drop(true);
     let mut broker = Program::start("pillion broker", command).await?;
     broker.signal(Signal::HUP)?;
-    broker.log_with("the configuration is reloaded").await?;
-    ensure!(!broker.log().contains("wait for the next start"), "{}", broker.log());
+    broker.log_with("the configuration was reloaded").await?;
+    ensure!(!broker.log().contains("take effect after a restart"), "{}", broker.log());
     broker.terminate().await
 }

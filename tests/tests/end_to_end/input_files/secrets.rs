@@ -87,7 +87,7 @@ async fn a_failed_reload_logs_no_secret() -> Result<()> {
     let mut broker = Program::start("pillion broker", command).await?;
     std::fs::write(&file, format!("ssl.key.password={SECRET}\n{SECRET}\nui.sagas.url=http://u:{SECRET}@host\n"))?;
     broker.signal(Signal::HUP)?;
-    broker.log_with("nothing is reloaded").await?;
+    broker.log_with("the configuration was not reloaded").await?;
     ensure!(!broker.log().contains(SECRET), "{}", broker.log());
     broker.terminate().await
 }
