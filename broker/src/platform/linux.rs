@@ -35,7 +35,7 @@ pub(crate) fn preallocate(file: &File, offset: u64, length: u64) -> io::Result<(
     }
 }
 
-/// Makes all files and names below `directory` durable.
+/// Makes the files and names of a data directory durable.
 pub(crate) fn sync_tree(directory: &Path) -> io::Result<()> {
     sync_file_system(&File::open(directory)?)
 }

@@ -8,6 +8,9 @@ use std::path::Path;
 /// The most that one call copies to a socket. What the socket does not take is read again.
 const COPY_BYTES_MAX: usize = 128 << 10;
 
+/// The levels of directories that are synced: a data directory holds partitions, which hold only files.
+const DEPTH_MAX: u8 = 1;
+
 /// There is no way to ask the page cache, so every read goes to a blocking thread.
 pub(crate) fn read_cached_at(_: &File, _: u64, _: &mut [u8]) -> io::Result<usize> {
     Err(io::ErrorKind::WouldBlock.into())
@@ -21,30 +24,32 @@ pub(crate) fn preallocate(_: &File, _: u64, _: u64) -> io::Result<()> {
     Ok(())
 }
 
-/// Syncs every file and directory below `directory`, and its own name.
+/// Syncs the files and names of a data directory, one by one.
 pub(crate) fn sync_tree(directory: &Path) -> io::Result<()> {
-    sync_entries(directory)?;
+    sync_entries(directory, DEPTH_MAX)?;
     // A parent that may not be read was not created by this process.
-    File::open(directory.join("..")).map_or(Ok(()), |parent| parent.sync_all())
+    File::open(directory.join("..")).map_or(Ok(()), |parent| rustix::fs::fsync(parent).map_err(io::Error::from))?;
+    // On macOS only this call flushes the drive's cache. That is slow, so it is done once.
+    File::open(directory)?.sync_all()
 }
 
-fn sync_entries(directory: &Path) -> io::Result<()> {
+fn sync_entries(directory: &Path, depth: u8) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
-        let entry = entry?;
-        let (name, kind) = (entry.file_name(), entry.file_type()?);
+        let path = entry?.path();
         // Closing any descriptor of the lock file would release the process's record lock on it.
-        if name == ".lock" || name == "lost+found" {
+        if path.ends_with(".lock") || path.ends_with("lost+found") {
             continue;
         }
-        let synced = match (kind.is_dir(), kind.is_file()) {
-            (true, _) => sync_entries(&entry.path()),
-            (_, true) => File::open(entry.path()).and_then(|file| file.sync_all()),
+        // A partition's directory may be a symbolic link, so links are followed.
+        let synced = fs::metadata(&path).and_then(|found| match (found.is_dir(), found.is_file()) {
+            (true, _) if depth > 0 => sync_entries(&path, depth - 1),
+            (_, true) => Ok(rustix::fs::fsync(File::open(&path)?)?),
             _ => Ok(()),
-        };
+        });
         // A file that was deleted meanwhile needs no sync.
         synced.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })?;
     }
-    File::open(directory)?.sync_all()
+    Ok(rustix::fs::fsync(File::open(directory)?)?)
 }
 
 /// POSIX `sync` may return before the data is written, so this fails instead.
