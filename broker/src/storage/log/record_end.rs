@@ -12,7 +12,7 @@ use super::files::LogFiles;
 use super::scan::BatchScanner;
 
 /// The sizes of the tails that a start searches for the last record, one after the other. The first is the last batch.
-const TAIL_BYTES: [u64; 3] = [1, 64 << 10, 16 << 20];
+const TAIL_BYTES: [u64; 5] = [1, 1 << 10, 32 << 10, 1 << 20, 16 << 20];
 /// Control batches have about 80 bytes; a larger one is no marker.
 const MARKER_BYTES_MAX: usize = 1 << 10;
 
@@ -31,7 +31,7 @@ impl RecordEnd {
         let mut found = Self::default();
         for bytes in TAIL_BYTES {
             found = Self::default();
-            // The reads that matter will report an unreadable file.
+            // Damage counts as records, so a consumer that is stuck on it has lag. Its fetches report the error.
             let unread_end = found.scan_tail(files, segments, bytes).unwrap_or(segments.next_offset());
             let is_exact = found.committed > 0 || unread_end == 0;
             found.committed = found.committed.max(unread_end);
@@ -88,6 +88,9 @@ impl RecordEnd {
                 } else if header.record_count > 0 {
                     self.note(&header);
                 }
+            }
+            if scanner.position() < segment.size {
+                return Err(io::ErrorKind::InvalidData.into());
             }
         }
         Ok(began.unwrap_or(segments.next_offset()))
