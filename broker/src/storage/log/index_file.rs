@@ -122,6 +122,11 @@ impl<E: IndexEntry> IndexFile<E> {
         self.map.get_or_insert_default();
     }
 
+    /// Undoes [`IndexFile::mark_sealed`]: the file may grow again, so it must not be mapped.
+    pub(super) fn unseal(&mut self) {
+        self.map = None;
+    }
+
     /// Keeps the first `entries`, in the file too: what stands behind them there would be taken for entries one day.
     pub(super) fn truncate(&mut self, files: &LogFiles, segment: i64, entries: u32) -> io::Result<()> {
         self.tail.truncate(entries.saturating_sub(self.written) as usize);

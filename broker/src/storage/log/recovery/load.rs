@@ -111,6 +111,10 @@ impl<'a> SegmentLoader<'a> {
         let bases: Vec<_> = self.segments.drain(count..).map(|segment| segment.base_offset).collect();
         bases.iter().for_each(|base| self.dirty.forget(*base));
         self.next_offset = end;
+        if let Some(active) = self.segments.last_mut() {
+            active.offsets.unseal();
+            active.times.unseal();
+        }
         quarantine(self.files, &bases, earlier)
     }
 

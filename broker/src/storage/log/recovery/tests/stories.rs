@@ -243,3 +243,15 @@ fn zeroes_after_a_closed_segment_are_not_served_when_a_failed_sync_lost_their_re
     let slice = log.segments().read(0, log.end(), 1 << 20, ReadFrom::Disk).expect("reads").expect("has bytes");
     assert_eq!(slice.length as u64, bytes);
 }
+
+#[test]
+fn a_segment_that_recovery_makes_active_again_can_be_read_while_its_index_grows() {
+    let disk = ten_batches();
+    // An empty segment after a gap is dropped, after the one before it was closed.
+    write(&disk, "00000000000000000020.log", b"");
+    let mut log = open(&disk, Opening { is_known: false, ..OPENING });
+    assert_eq!(bases(&log, log.end()), Vec::from_iter(0..10));
+    (10..30).for_each(|number| _ = plain(&mut log, number * 10));
+    log.flush_indexes().expect("writes");
+    assert_eq!(bases(&log, log.end()), Vec::from_iter(0..30));
+}
