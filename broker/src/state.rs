@@ -53,6 +53,8 @@ pub(crate) struct BrokerState {
     pub(crate) spans: BrokerSpans,
     /// What is counted.
     pub(crate) metrics: Arc<Metrics>,
+    /// Whether the data directory's file system ignores case, as the default one of macOS does.
+    ignores_case: bool,
     /// Held while topics are made, changed or deleted: one change at a time.
     topic_changes: Mutex<Leftovers>,
     topic_refusals: WarningRate,
@@ -93,6 +95,11 @@ pub(crate) enum TopicChangeError {
         /// The topic there is.
         existing: String,
     },
+    /// Another topic would have the same directories.
+    #[error(
+        "topic {name} collides with {existing}, because the data directory's file system ignores case; choose another name"
+    )]
+    DiffersInCase { name: String, existing: String },
     /// There is none.
     #[error("topic does not exist")]
     Unknown,
@@ -136,7 +143,10 @@ impl BrokerState {
             TransactionCoordinator::new(transaction_limits, for_markers, of_offsets, partitions.leader_epoch);
         let spans = BrokerSpans::new(settings.config());
         let metrics = Arc::clone(&partitions.metrics);
+        // The data directory always has a `.lock`.
+        let ignores_case = matches!(partitions.disk().length_of(&config.data_directory.join(".LOCK")), Ok(Some(_)));
         Self {
+            ignores_case,
             config,
             settings: Settings::new(settings),
             limits,

@@ -44,7 +44,7 @@ impl From<&TopicChangeError> for ErrorCode {
     fn from(error: &TopicChangeError) -> Self {
         match error {
             TopicChangeError::Exists(_) => Self::TopicAlreadyExists,
-            TopicChangeError::Collides { .. } => Self::InvalidTopicException,
+            TopicChangeError::Collides { .. } | TopicChangeError::DiffersInCase { .. } => Self::InvalidTopicException,
             TopicChangeError::Unknown => Self::UnknownTopicOrPartition,
             TopicChangeError::Config(_) => Self::InvalidConfig,
             TopicChangeError::Catalogue(_) | TopicChangeError::Log(_) | TopicChangeError::Io { .. } => {

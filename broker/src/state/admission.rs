@@ -9,6 +9,7 @@ use thiserror::Error;
 use super::{BrokerState, TopicChangeError, TopicSpec};
 use crate::config::MemoryBudget;
 use crate::metadata::catalogue::{TopicUsage, TopicsSnapshot};
+use crate::storage::names::{INTERNAL, RESERVED};
 
 /// The reason that a topic was not created or did not grow.
 #[derive(Debug, Error)]
@@ -49,7 +50,7 @@ impl<'a> TopicAdmission<'a> {
     /// Checks that a name is free.
     ///
     /// # Errors
-    /// [`TopicChangeError::Exists`] and [`TopicChangeError::Collides`].
+    /// [`TopicChangeError::Exists`], [`TopicChangeError::Collides`] and [`TopicChangeError::DiffersInCase`].
     pub(crate) fn check_name(&self, name: &str) -> Result<(), TopicChangeError> {
         let metric_name = name.replace('.', "_");
         let existing = self.existing.by_name(name).map(|topic| &topic.name);
@@ -57,6 +58,17 @@ impl<'a> TopicAdmission<'a> {
         match existing.or_else(|| self.admitted.get(&metric_name).map(String::as_str)) {
             Some(existing) if existing == name => Err(TopicChangeError::Exists(name.to_owned())),
             Some(existing) => Err(TopicChangeError::Collides { name: name.to_owned(), existing: existing.to_owned() }),
+            None if self.broker.ignores_case => self.check_case(name),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that no other topic would get the same directories on a file system that ignores case.
+    fn check_case(&self, name: &str) -> Result<(), TopicChangeError> {
+        let taken = self.existing.all().map(|topic| &*topic.name).chain(self.admitted.values().map(String::as_str));
+        let mut taken = taken.chain(RESERVED).chain(INTERNAL);
+        match taken.find(|other| *other != name && other.eq_ignore_ascii_case(name)) {
+            Some(other) => Err(TopicChangeError::DiffersInCase { name: name.to_owned(), existing: other.to_owned() }),
             None => Ok(()),
         }
     }

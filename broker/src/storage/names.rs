@@ -13,7 +13,10 @@ pub(crate) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 const FILE_NAME_BYTES_MAX: usize = 255;
 
 /// Names whose folders are the broker's own catalogue, and Kafka's.
-const RESERVED: [&str; 2] = ["__pillion_catalogue", "__cluster_metadata"];
+pub(crate) const RESERVED: [&str; 2] = ["__pillion_catalogue", "__cluster_metadata"];
+
+/// The coordinators' topics.
+pub(crate) const INTERNAL: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
 
 /// A name no topic may have.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -36,7 +39,7 @@ pub(crate) fn check_topic_name(name: &str) -> Result<(), InvalidTopicName> {
 
 /// Whether a topic of this name is one of the broker's own.
 pub(crate) fn is_internal(name: &str) -> bool {
-    matches!(name, "__consumer_offsets" | "__transaction_state")
+    INTERNAL.contains(&name)
 }
 
 /// Whether a topic of this name would take an internal one's place, or collide with it.

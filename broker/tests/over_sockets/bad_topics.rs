@@ -92,3 +92,26 @@ fn partition_counts_and_replicas_beyond_one_node_are_refused() {
     }
     assert_eq!(metadata(&mut client, &["t"]).topics[0].error_code, 3);
 }
+
+#[test]
+fn names_that_differ_only_in_case_collide_where_the_file_system_ignores_case() {
+    for (ignores_case, code) in [(false, 0), (true, 17)] {
+        let directory = tempfile::tempdir().expect("a temporary directory can be made");
+        if ignores_case {
+            // The broker finds out by looking for its lock file in capitals.
+            std::fs::write(directory.path().join(".LOCK"), "").expect("writes");
+        }
+        let broker = TestBroker::start(directory.path(), &[]);
+        let mut client = broker.client();
+        create_topic(&mut client, "orders", 1, &[]);
+        let topics = ["Orders", "__Consumer_Offsets", "__PILLION_catalogue", "new", "NEW"].map(|name| CreatableTopic {
+            name: name.to_owned(),
+            num_partitions: 1,
+            replication_factor: 1,
+            ..CreatableTopic::default()
+        });
+        let created = client.call(&CreateTopicsRequest { topics: topics.into(), ..CreateTopicsRequest::default() }, 7);
+        let codes: Vec<_> = created.topics.iter().map(|topic| topic.error_code).collect();
+        assert_eq!(codes, [code, code, code, 0, code]);
+    }
+}
