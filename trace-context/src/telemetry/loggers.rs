@@ -60,7 +60,7 @@ const KNOWN: [&str; 33] = [
 ];
 
 /// Logger names that are not module paths, each with a module that it stands for.
-const ALIASES: [(&str, &str); 22] = [
+const ALIASES: &[(&str, &str)] = &[
     ("pillion_broker::broker", "pillion_broker::state"),
     ("pillion_broker::catalogue", "pillion_broker::metadata::catalogue"),
     ("pillion_broker::checkpoints", "pillion_broker::metadata::checkpoints"),
@@ -75,13 +75,15 @@ const ALIASES: [(&str, &str); 22] = [
     ("pillion_broker::kafka_directory", "pillion_broker::server::kafka_directory"),
     ("pillion_broker::leftovers", "pillion_broker::server::leftovers"),
     ("pillion_broker::log", "pillion_broker::storage::log"),
+    ("pillion_broker::log::recovery", "pillion_broker::storage::log::snapshots"),
+    ("pillion_broker::log::timestamps", "pillion_broker::storage::log::segments::timestamps"),
     ("pillion_broker::maintenance", "pillion_broker::server::maintenance"),
     ("pillion_broker::network", "pillion_broker::api::connection"),
     ("pillion_broker::network", "pillion_broker::api::network"),
     ("pillion_broker::network::connection", "pillion_broker::api::connection"),
+    ("pillion_broker::network::listener", "pillion_broker::api::connection::accept"),
     ("pillion_broker::opening", "pillion_broker::server::opening"),
     ("pillion_broker::start", "pillion_broker::server::start"),
-    ("pillion_broker::sync", "pillion_broker::partition::sync"),
     ("pillion_broker::transactions", "pillion_broker::coordinator::transactions"),
 ];
 
@@ -153,7 +155,10 @@ pub(super) fn begin(filter: &str) {
 
 /// Replaces each directive about an alias by directives about the modules that it stands for.
 pub(super) fn resolve_aliases(filter: &str) -> String {
-    filter.split(',').flat_map(resolve).collect::<Vec<_>>().join(",")
+    // Two names can resolve to one module, and then the later directive wins: that must be the more specific one.
+    let mut directives: Vec<_> = filter.split(',').collect();
+    directives.sort_by_key(|directive| directive.matches("::").count());
+    directives.into_iter().flat_map(resolve).collect::<Vec<_>>().join(",")
 }
 
 /// `text` with its leading logger name replaced by each module that the name stands for.

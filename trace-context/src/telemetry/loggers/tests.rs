@@ -83,7 +83,7 @@ fn changed_loggers_are_bounded() {
 #[test]
 fn each_module_listed_is_there() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    for name in KNOWN.into_iter().chain(ALIASES.map(|(alias, _)| alias)).flat_map(resolve) {
+    for name in KNOWN.into_iter().flat_map(resolve).chain(ALIASES.iter().map(|(_, module)| (*module).to_owned())) {
         let (crate_name, module) = name.split_once("::").unwrap_or((&name, "lib"));
         let module = &module.replace("::", "/");
         let folder = match crate_name {
@@ -93,8 +93,9 @@ fn each_module_listed_is_there() {
         let source = root.join(folder).join("src");
         let is_there = source.join(format!("{module}.rs")).exists()
             || source.join(module).join("mod.rs").exists()
-            // The connector's sources log under these names by an explicit target.
+            // The connector's sources and the broker's sync threads log under these names by an explicit target.
             || (crate_name == "pillion_cdc" && source.join("source").join(module).is_dir())
+            || name == "pillion_broker::sync"
             || (module == "lib" && source.join("main.rs").exists());
         assert!(is_there, "{name} in {}", source.display());
     }
@@ -103,9 +104,9 @@ fn each_module_listed_is_there() {
 #[test]
 fn an_alias_sets_the_level_of_its_modules() {
     assert_eq!(
-        resolve_aliases("info,pillion_broker::network=debug,pillion_broker::log::recovery,pillion_broker::logs=off"),
-        "info,pillion_broker::api::connection=debug,pillion_broker::api::network=debug,\
-         pillion_broker::storage::log::recovery,pillion_broker::logs=off"
+        resolve_aliases("info,pillion_broker::groups::shard,pillion_broker::network=debug,pillion_broker::logs=off"),
+        "info,pillion_broker::api::connection=debug,pillion_broker::api::network=debug,pillion_broker::logs=off,\
+         pillion_broker::coordinator::groups::shard"
     );
     assert_eq!(level_of(&levels("info,pillion_broker::storage=debug"), "pillion_broker::log"), LevelFilter::DEBUG);
 }
