@@ -51,7 +51,7 @@ x-service-environment: &service-environment
   OTEL_METRIC_EXPORT_INTERVAL: "5000"
 
 x-service: &service
-  image: pillion-saga
+  image: pillion-saga:${PILLION_BUILD_PROFILE:-demo}
   environment:
     <<: *service-environment
   depends_on: &service-needs
@@ -96,7 +96,7 @@ services:
     volumes: [history-db:/var/lib/postgresql/data]
 
   pillion:
-    image: pillion
+    image: pillion:${PILLION_BUILD_PROFILE:-demo}
     build: { context: ., args: { PROFILE: "${PILLION_BUILD_PROFILE:-demo}" } }
     # One broker, two ways in: containers are told to come to pillion:9092, this machine to 127.0.0.1:9092. Four
     # connectors, one for each outbox; BROKER sends what they publish elsewhere.
@@ -184,7 +184,7 @@ services:
 
   # docker compose run --rm orders
   orders:
-    image: pillion-saga
+    image: pillion-saga:${PILLION_BUILD_PROFILE:-demo}
     profiles: [tools]
     mem_limit: 64m
     command: [place-orders]

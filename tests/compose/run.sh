@@ -5,7 +5,7 @@
 #
 #   tests/compose/run.sh                       needs docker with compose v2, python3 and curl
 #   KEEP=1 tests/compose/run.sh                leaves it running, for a look around
-#   PREBUILT=1 tests/compose/run.sh            takes the images pillion and pillion-saga as they are
+#   PREBUILT=1 tests/compose/run.sh            takes the images pillion:demo and pillion-saga:demo as they are
 #   BROKER=kafka:9092 COMPOSE_PROFILES=kafka tests/compose/run.sh      with Apache Kafka in place of pillion's broker
 #   COMPOSE_PROFILES=metrics tests/compose/run.sh                      and Prometheus
 set -euo pipefail
