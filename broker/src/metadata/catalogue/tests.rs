@@ -3,9 +3,9 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::name::InvalidTopicName;
 use super::*;
 use crate::storage::disk::{Disk, SimulatedDisk};
+use crate::storage::names::{InvalidTopicName, check_topic_name};
 
 fn open(disk: &SimulatedDisk, clean: bool) -> Catalogue {
     let data = Path::new("/data");

@@ -39,7 +39,9 @@ impl Simulation {
             return Some(end);
         }
         let log = &mut self.broker.log;
-        if log.remove_segments_below_start(now_ms).is_ok() && log.swapping.is_none() {
+        if log.remove_segments_below_start(now_ms).is_ok()
+            && !log.segments.iter().any(|segment| log.compaction.is_swapping(segment.base_offset))
+        {
             assert_eq!((log.size(), log.segments.len()), (0, 1), "only an empty segment is left");
         }
         let _ = log.remove_due(now_ms);

@@ -82,7 +82,7 @@ impl Simulation {
                 let mut at = 0;
                 while bytes.len() - at > HEADER_BYTES
                     && let Ok(header) = BatchHeader::parse(&bytes[at..])
-                    && header.next_offset() <= self.broker.log.recovery_point_written
+                    && header.next_offset() <= self.broker.log.recovery_point.checkpointed()
                 {
                     let checked = (0..bytes_max.min(header.size()))
                         .filter(|byte| !(LEADER_EPOCH.contains(byte) || has_gaps && BASE_OFFSET.contains(byte)));

@@ -107,7 +107,7 @@ fn check_in(log: &mut Log) {
     log.epochs_saved(&unsaved);
     log.prepare_checkpoint().expect("writes");
     log.sync().expect("syncs");
-    log.producers_mut().high_watermark_moved(log.next_offset());
+    log.producers.high_watermark_moved(log.next_offset());
     log.recovery_point_written(log.recovery_point());
 }
 
@@ -177,7 +177,7 @@ fn records_of_a_transaction_are_not_compacted_while_a_crash_may_take_its_marker(
     check_in(&mut log);
     abort(&mut log, 2);
     // With log.durability=async what is written is readable.
-    log.producers_mut().high_watermark_moved(log.next_offset());
+    log.producers.high_watermark_moved(log.next_offset());
     assert_eq!(log.producers().first_unstable_offset(), None);
     assert!(log.begin_round(log.next_offset(), 0).is_none());
     log.sync().expect("syncs");
