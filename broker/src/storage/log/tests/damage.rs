@@ -107,7 +107,7 @@ fn damage_outside_the_checksum_ends_a_read_with_an_error_at_the_damaged_batch() 
     let mut log = three_segments(&disk);
     log.age_appends();
     let size = read(&log, 0, 1).len() as u64;
-    for segment in log.segments.to_vec() {
+    for segment in log.segments.iter() {
         let file = log.files.path(segment.base_offset, FileKind::Log);
         // The base offset, the length and the magic byte of every batch.
         for byte in (0..segment.size).filter(|byte| matches!(byte % size, 0..12 | 16)) {
