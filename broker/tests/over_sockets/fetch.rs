@@ -1,9 +1,11 @@
 //! Fetching: how much, from where, and when the answer comes.
 
 use std::io::Read;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use pillion_broker::{BrokerConfig, SimulatedDisk};
 use pillion_wire::messages::fetch::FetchPartition;
 use pillion_wire::messages::{FetchRequest, FetchResponse};
 
@@ -60,6 +62,25 @@ fn records_at_the_end_of_a_closed_segment_do_not_wait_for_more_to_join_them() {
     // More than a segment holds; and nobody would wait so long.
     (request.min_bytes, request.max_wait_ms) = (10_000, 3_600_000);
     assert_eq!(sizes(&client.call(&request, 12)), [one.len()]);
+}
+
+#[test]
+fn a_response_that_is_read_from_the_disk_keeps_to_max_bytes() {
+    let disk = SimulatedDisk::new();
+    let broker =
+        TestBroker::try_start(Arc::new(disk.clone()), BrokerConfig::new("/data", "127.0.0.1:0")).expect("starts");
+    let mut client = broker.client();
+    create_topic(&mut client, "t", 3, &[]);
+    let one = batch(&[&"x".repeat(1_000)]);
+    for partition in [0, 1, 2, 0, 1, 2] {
+        produce(&mut client, "t", partition, one.clone());
+    }
+    disk.cool(true);
+    let mut request = of_partitions(3);
+    for (max_bytes, expected) in [(1, [1, 0, 0]), (3 * one.len(), [2, 1, 0])] {
+        request.max_bytes = max_bytes as i32;
+        assert_eq!(sizes(&client.call(&request, 12)), expected.map(|batches| batches * one.len()));
+    }
 }
 
 #[test]

@@ -167,7 +167,10 @@ impl Search {
                 Found::Slice { slice, .. } => self.bytes = self.bytes.wrapping_add_signed(sign * slice.length as isize),
                 Found::Cold => self.cold = self.cold.wrapping_add_signed(sign),
                 Found::Refused(_) | Found::Diverging(_) => self.urgent = self.urgent.wrapping_add_signed(sign),
-                Found::Nothing | Found::Records(_) => {}
+                Found::Records(records) => {
+                    self.bytes = self.bytes.wrapping_add_signed(sign * records.length() as isize)
+                }
+                Found::Nothing => {}
             }
         }
     }
