@@ -3,6 +3,7 @@
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::BorrowedFd;
+use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 /// The most that one call copies to a socket. What the socket does not take is read again.
@@ -11,9 +12,9 @@ const COPY_BYTES_MAX: usize = 128 << 10;
 /// The levels of directories that are synced: a data directory holds partitions, which hold only files.
 const DEPTH_MAX: u8 = 1;
 
-/// There is no way to ask the page cache, so every read goes to a blocking thread.
-pub(crate) fn read_cached_at(_: &File, _: u64, _: &mut [u8]) -> io::Result<usize> {
-    Err(io::ErrorKind::WouldBlock.into())
+/// There is no way to ask the page cache, so this reads whatever it takes. A cold read delays other connections.
+pub(crate) fn read_cached_at(file: &File, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+    file.read_at(buffer, offset)
 }
 
 /// The kernel's own read-ahead has to do.

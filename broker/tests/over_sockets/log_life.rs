@@ -273,6 +273,7 @@ fn flush_ms_holds_from_when_a_topic_is_made_with_it_or_given_it() {
 }
 
 #[test]
+#[cfg_attr(feature = "portable", ignore = "needs fallocate")]
 fn a_file_is_grown_ahead_only_where_answers_wait_for_its_syncs() {
     for (durability, is_grown) in [("sync", true), ("async", false)] {
         let directory = tempfile::tempdir().expect("a temporary directory can be made");

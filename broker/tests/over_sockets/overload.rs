@@ -183,6 +183,7 @@ fn a_fetch_of_many_partitions_does_not_wait_for_the_memory_that_producers_have()
 }
 
 #[test]
+#[cfg_attr(feature = "portable", ignore = "needs syncfs")]
 fn running_out_of_descriptors_takes_no_partition_offline() {
     let directory = tempfile::tempdir().expect("a temporary directory can be made");
     let served = ServedProcess::start(directory.path(), &[]);
