@@ -88,7 +88,9 @@ pub(crate) enum TopicChangeError {
     #[error("topic {0} already exists")]
     Exists(String),
     /// There is one whose name becomes the same in metric names, where dots are underscores.
-    #[error("topic {name} collides with {existing}: dots and underscores are not told apart in metric names")]
+    #[error(
+        "topic {name} collides with {existing}: dots and underscores are treated as the same character in metric names"
+    )]
     Collides {
         /// The name wanted.
         name: String,

@@ -14,7 +14,7 @@ pub(crate) fn in_words(error: &(dyn Error + 'static)) -> String {
     let causes = std::iter::successors(error.source(), |&error| error.source());
     causes.for_each(|cause| words = format!("{words}: {cause}"));
     if disk::is_out_of_space(error) {
-        words.push_str("; make room on the broker's disk, then try again");
+        words.push_str(". Free up space on the broker's disk, then try again");
     }
     words
 }

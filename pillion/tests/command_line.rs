@@ -266,5 +266,5 @@ fn the_limit_of_open_files_is_raised_as_far_as_it_may_be_and_a_low_one_is_said()
     let log = broker.child.stderr.take().unwrap();
     broker.stop(Signal::TERM);
     let log = std::io::read_to_string(log).unwrap();
-    assert!(log.contains("raise the hard limit"), "{log}");
+    assert!(log.contains("Raise the hard limit"), "{log}");
 }

@@ -230,13 +230,13 @@ pub(crate) trait Parked: Send + Sync {
 #[derive(Debug, Error)]
 pub(crate) enum DispatchError {
     /// The header does not parse.
-    #[error("request header: {0}")]
+    #[error("invalid request header: {0}")]
     Header(#[source] DecodeError),
     /// No such API here.
-    #[error("API key {0} is not known")]
+    #[error("unknown API key {0}")]
     UnknownApi(i16),
     /// Not a version of it.
-    #[error("{api} version {version} is not served")]
+    #[error("{api} version {version} is not supported")]
     UnsupportedVersion {
         /// The API's name.
         api: &'static str,
@@ -244,7 +244,7 @@ pub(crate) enum DispatchError {
         version: i16,
     },
     /// The principal may not use the API at all.
-    #[error("{principal} may not {operation:?} {resource:?}")]
+    #[error("{principal} is not authorized to {operation:?} {resource:?}")]
     Denied {
         /// Who asked.
         principal: Principal,

@@ -47,13 +47,13 @@ impl Layer {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub(crate) enum DynamicConfigError {
     /// A key that is none, or one that is not changed while the broker runs.
-    #[error("cannot be changed while the broker runs: {}; set it for the next start", .0.join(", "))]
+    #[error("cannot be changed while the broker runs: {}. Change it in the configuration and restart the broker", .0.join(", "))]
     ReadOnly(Vec<String>),
     /// No such key, or no such value of it.
     #[error(transparent)]
     Invalid(#[from] ConfigError),
     /// A change that only lists can have.
-    #[error("{0} is no list: it is set or deleted, nothing is appended to it or subtracted from it")]
+    #[error("{0} is not a list, so it can be set or deleted but not appended to or subtracted from")]
     NoList(&'static str),
 }
 
@@ -84,7 +84,7 @@ impl SettingsInForce {
             let setting = setting(&key).filter(|setting| setting.is_dynamic());
             let taken = setting.and_then(|setting| setting.take(&mut changed, &value).ok().map(|()| setting.key));
             if taken.is_none() {
-                tracing::warn!(key, value, "a setting that was changed at run time is not taken any more");
+                tracing::warn!(key, value, "ignoring a stored dynamic setting that is no longer valid");
             }
             Some((taken?, value))
         };

@@ -31,33 +31,33 @@ const BYTES: fn(&i64) -> bool = |number| *number >= 0;
 
 /// The rows, in the order of their names.
 pub(super) const KEPT: &[Setting] = &[
-    kept!(Int "background.threads" = "10", THREADS, "a number of at least 1", "threads come as they are needed; kept only"),
+    kept!(Int "background.threads" = "10", THREADS, "a number of at least 1", "no effect: threads are started on demand"),
     kept!(
         Long "follower.replication.throttled.rate" = "", BYTES, "a number of at least 0",
-        "for replication, of which there is none; kept only"
+        "no effect: replication is not supported"
     ),
     kept!(
         Long "leader.replication.throttled.rate" = "", BYTES, "a number of at least 0",
-        "for replication, of which there is none; kept only"
+        "no effect: replication is not supported"
     ),
     kept!(
         Double "log.cleaner.io.buffer.load.factor" = "0.9", |share: &f64| (0.0..=1.0).contains(share),
-        "a number from 0 to 1", "for Kafka's compaction; kept only"
+        "a number from 0 to 1", "no effect: it tunes Apache Kafka's log cleaner"
     ),
     kept!(
         Int "log.cleaner.io.buffer.size" = "524288", |bytes: &i32| *bytes >= 0, "a number of at least 0",
-        "for Kafka's compaction; kept only"
+        "no effect: it tunes Apache Kafka's log cleaner"
     ),
-    kept!(Int "log.cleaner.threads" = "1", |number: &i32| *number >= 0, "a number of at least 0", "one thread compacts; kept only"),
-    kept!(Int "num.io.threads" = "8", THREADS, "a number of at least 1", "threads come as they are needed; kept only"),
-    kept!(Int "num.network.threads" = "3", THREADS, "a number of at least 1", "threads come as they are needed; kept only"),
-    kept!(Int "num.replica.fetchers" = "1", THREADS, "a number of at least 1", "for replication, of which there is none; kept only"),
+    kept!(Int "log.cleaner.threads" = "1", |number: &i32| *number >= 0, "a number of at least 0", "no effect: compaction uses one thread"),
+    kept!(Int "num.io.threads" = "8", THREADS, "a number of at least 1", "no effect: threads are started on demand"),
+    kept!(Int "num.network.threads" = "3", THREADS, "a number of at least 1", "no effect: threads are started on demand"),
+    kept!(Int "num.replica.fetchers" = "1", THREADS, "a number of at least 1", "no effect: replication is not supported"),
     kept!(
         Long "replica.alter.log.dirs.io.max.bytes.per.second" = "", BYTES, "a number of at least 0",
-        "there is one log directory; kept only"
+        "no effect: there is only one log directory"
     ),
     kept!(
         Long "sasl.kerberos.min.time.before.relogin" = "60000", |_: &i64| true, "a whole number",
-        "for Kerberos, which is not spoken; kept only"
+        "no effect: Kerberos is not supported"
     ),
 ];

@@ -183,13 +183,13 @@ pub(super) const LOG_SETTINGS: &[Setting] = &[
     inherited!("compression.type", "compression.type"),
     inherited!("compression.zstd.level", "compression.zstd.level"),
     milliseconds!(
-        Long "log.cleaner.backoff.ms", cleaner_backoff, AtRunTime, 0, "how long compaction rests when nothing is due"
+        Long "log.cleaner.backoff.ms", cleaner_backoff, AtRunTime, 0, "how long the log cleaner waits when there is nothing to compact"
     ),
     Setting {
         key: "log.cleaner.dedupe.buffer.size",
         kind: ConfigKind::Long,
         expected: "a number of bytes of at least 1048576",
-        documentation: "bytes that a compaction's keys may take; at least 1 MiB",
+        documentation: "the memory in bytes for deduplicating keys during compaction; at least 1 MiB",
         takes_effect: TakesEffect::AtRunTime,
         apply: |config, value| {
             let bytes = value.trim().parse().ok().filter(|bytes| *bytes >= 1 << 20)?;
@@ -203,7 +203,7 @@ pub(super) const LOG_SETTINGS: &[Setting] = &[
         key: "log.cleaner.enable",
         kind: ConfigKind::Boolean,
         expected: "true or false",
-        documentation: "whether anything is compacted",
+        documentation: "whether log compaction is enabled",
         takes_effect: TakesEffect::AtStart,
         apply: |config, value| {
             config.log.cleaner_enabled = value.trim().to_ascii_lowercase().parse().ok()?;
@@ -218,7 +218,7 @@ pub(super) const LOG_SETTINGS: &[Setting] = &[
     inherited!("log.flush.interval.messages", "flush.messages"),
     optional!(
         Long "log.flush.interval.ms", flush_interval_ms, AtRunTime, "a number of milliseconds of at least 0", |ms| *ms >= 0,
-        "time after which a sync is due"
+        "the time in milliseconds after which a log is synced to disk"
     ),
     milliseconds!(
         Int "log.flush.offset.checkpoint.interval.ms", offset_checkpoint_interval, AtStart, 0,
@@ -233,44 +233,44 @@ pub(super) const LOG_SETTINGS: &[Setting] = &[
     inherited!("log.retention.bytes", "retention.bytes"),
     milliseconds!(
         Long "log.retention.check.interval.ms", retention_check_interval, AtStart, 1,
-        "how often retention looks for old segments"
+        "how often the broker checks for segments that retention allows it to delete"
     ),
     hours!(
         "log.retention.hours",
         retention_hours,
-        "a number of hours of at least 1, or -1 for ever",
+        "a number of hours of at least 1, or -1 for no limit",
         is_retention,
-        "hours a partition keeps records; -1 for ever"
+        "the retention time in hours; -1 for no limit"
     ),
     optional!(
-        Int "log.retention.minutes", retention_minutes, AtStart, "a number of minutes of at least 1, or -1 for ever",
-        is_retention, "minutes a partition keeps records; -1 for ever"
+        Int "log.retention.minutes", retention_minutes, AtStart, "a number of minutes of at least 1, or -1 for no limit",
+        is_retention, "the retention time in minutes; -1 for no limit"
     ),
     optional!(
-        Long "log.retention.ms", retention_ms, AtRunTime, "a number of milliseconds of at least 1, or -1 for ever",
-        is_retention, "milliseconds a partition keeps records; -1 for ever"
+        Long "log.retention.ms", retention_ms, AtRunTime, "a number of milliseconds of at least 1, or -1 for no limit",
+        is_retention, "the retention time in milliseconds; -1 for no limit"
     ),
     hours!(
         "log.roll.hours",
         roll_hours,
         "a number of hours of at least 1",
         |hours| *hours >= 1,
-        "hours after which a segment is closed"
+        "the age in hours at which a new segment is rolled"
     ),
     hours!(
         "log.roll.jitter.hours",
         roll_jitter_hours,
         "a number of hours of at least 0",
         |hours| *hours >= 0,
-        "spread of log.roll.hours"
+        "the maximum jitter subtracted from log.roll.hours"
     ),
     optional!(
         Long "log.roll.jitter.ms", roll_jitter_ms, AtRunTime, "a number of milliseconds of at least 0", |ms| *ms >= 0,
-        "spread of log.roll.ms"
+        "the maximum jitter subtracted from log.roll.ms"
     ),
     optional!(
         Long "log.roll.ms", roll_ms, AtRunTime, "a number of milliseconds of at least 1", |ms| *ms >= 1,
-        "milliseconds after which a segment is closed"
+        "the age in milliseconds at which a new segment is rolled"
     ),
     inherited!("log.segment.bytes", "segment.bytes"),
     inherited!("log.segment.delete.delay.ms", "file.delete.delay.ms"),
@@ -281,7 +281,7 @@ pub(super) const LOG_SETTINGS: &[Setting] = &[
         key: "num.recovery.threads.per.data.dir",
         kind: ConfigKind::Int,
         expected: "a number from 1 to 256",
-        documentation: "logs opened at once by a start",
+        documentation: "the number of logs that are opened in parallel at startup",
         takes_effect: TakesEffect::AtRunTime,
         apply: |config, value| {
             config.log.recovery_threads = value.trim().parse().ok().filter(|threads| (1..=256).contains(threads))?;
@@ -290,7 +290,7 @@ pub(super) const LOG_SETTINGS: &[Setting] = &[
         show: |config| config.log.recovery_threads.to_string(),
     },
     milliseconds!(
-        Int "producer.id.expiration.ms", producer_id_expiration, AtRunTime, 1, "how long a silent producer is remembered"
+        Int "producer.id.expiration.ms", producer_id_expiration, AtRunTime, 1, "how long the broker keeps the state of an idle producer"
     ),
     inherited!("unclean.leader.election.enable", "unclean.leader.election.enable"),
 ];

@@ -57,15 +57,16 @@ impl Setting {
 
 /// A setting that is one number, within a range.
 macro_rules! number {
-    ($key:literal, $field:ident, $type:ty, $range:expr, $documentation:literal) => {
+    ($key:literal, $field:ident, $type:ty, $first:literal..=$last:literal, $documentation:literal) => {
         Setting {
             key: $key,
-            kind: if *($range).end() as i128 <= i32::MAX as i128 { ConfigKind::Int } else { ConfigKind::Long },
-            expected: concat!("a number in ", stringify!($range)),
+            kind: if *($first..=$last).end() as i128 <= i32::MAX as i128 { ConfigKind::Int } else { ConfigKind::Long },
+            expected: concat!("a whole number from ", $first, " to ", $last),
             documentation: $documentation,
             takes_effect: TakesEffect::AtStart,
             apply: |config, value| {
-                config.$field = value.trim().parse::<$type>().ok().filter(|number| ($range).contains(number))?;
+                config.$field =
+                    value.trim().parse::<$type>().ok().filter(|number| ($first..=$last).contains(number))?;
                 Some(())
             },
             show: |config| config.$field.to_string(),
@@ -75,17 +76,17 @@ macro_rules! number {
 
 /// A setting that is a number of bytes within a range, or -1 for what `otherwise` says.
 macro_rules! optional {
-    ($key:literal, $field:ident, $kind:ident, $type:ty, $range:expr, $otherwise:literal, $documentation:literal) => {
+    ($key:literal, $field:ident, $kind:ident, $type:ty, $first:literal..=$last:literal, $otherwise:literal, $documentation:literal) => {
         Setting {
             key: $key,
             kind: ConfigKind::$kind,
-            expected: concat!("a number in ", stringify!($range), ", or -1 for ", $otherwise),
+            expected: concat!("a whole number from ", $first, " to ", $last, ", or -1 for ", $otherwise),
             documentation: $documentation,
             takes_effect: TakesEffect::AtStart,
             apply: |config, value| {
                 config.$field = match value.trim() {
                     "-1" => None,
-                    value => Some(value.parse::<$type>().ok().filter(|number| ($range).contains(number))?),
+                    value => Some(value.parse::<$type>().ok().filter(|number| ($first..=$last).contains(number))?),
                 };
                 Some(())
             },
@@ -100,7 +101,7 @@ macro_rules! duration {
         Setting {
             key: $key,
             kind: ConfigKind::$kind,
-            expected: "a number, 0 or more",
+            expected: "a number of at least 0",
             documentation: $documentation,
             takes_effect: TakesEffect::AtStart,
             apply: |config, value| {
@@ -114,12 +115,12 @@ macro_rules! duration {
 
 /// The rows.
 pub(super) const SETTINGS: &[Setting] = &[
-    number!("node.id", node_id, i32, 0..=i32::MAX, "the broker's id"),
+    number!("node.id", node_id, i32, 0..=2_147_483_647, "the node id of the broker"),
     Setting {
         key: "log.durability",
         kind: ConfigKind::Text,
         expected: "sync or async",
-        documentation: "what an acknowledgement promises: sync is on disk, async in the page cache",
+        documentation: "when a write is acknowledged: once it is on disk (sync), or once it is in the page cache (async)",
         takes_effect: TakesEffect::AtStart,
         apply: |config, value| {
             config.durability = match value.trim() {
@@ -138,7 +139,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         key: "auto.create.topics.enable",
         kind: ConfigKind::Boolean,
         expected: "true or false",
-        documentation: "whether a topic is made when a client that wants it so asks for it",
+        documentation: "whether a missing topic is created when a client requests it and allows auto-creation",
         takes_effect: TakesEffect::AtStart,
         apply: |config, value| {
             config.auto_create_topics = value.trim().to_ascii_lowercase().parse().ok()?;
@@ -162,7 +163,7 @@ pub(super) const SETTINGS: &[Setting] = &[
         key: MemoryBudget::KEY,
         kind: ConfigKind::Text,
         expected: "a number of at least 8388608, auto for a share of the cgroup's memory limit, or -1 for no budget",
-        documentation: "the memory that clients, stored data and the web console may make the broker use",
+        documentation: "the memory that the broker may use for clients, stored data and the web console",
         takes_effect: TakesEffect::AtStart,
         apply: |config, value| {
             config.memory_budget = BudgetSetting::parse(value)?;
@@ -176,32 +177,44 @@ pub(super) const SETTINGS: &[Setting] = &[
         Int,
         usize,
         0..=2_147_483_647,
-        "as many as memory.budget.bytes has room for",
-        "partitions of all topics together, not counting the broker's internal topics"
+        "as many as fit in memory.budget.bytes",
+        "the maximum number of partitions across all topics, not counting internal topics"
     ),
-    number!("num.partitions", default_partitions, i32, 1..=10_000, "partitions of a topic made without a number"),
-    number!("socket.request.max.bytes", request_bytes_max, usize, 1_024..=1_073_741_824, "the largest request"),
+    number!("num.partitions", default_partitions, i32, 1..=10_000, "the default number of partitions of a new topic"),
+    number!(
+        "socket.request.max.bytes",
+        request_bytes_max,
+        usize,
+        1_024..=1_073_741_824,
+        "the size in bytes of the largest request that the broker accepts"
+    ),
     optional!(
         "queued.max.request.bytes",
         queued_request_bytes_max,
         Long,
         usize,
-        1..=1 << 40,
-        "no bound",
-        "bytes that requests above 4 KiB may take while they arrive and are worked on"
+        1..=1_099_511_627_776,
+        "no limit",
+        "the total bytes that requests larger than 4 KiB may use while they are received and processed"
     ),
     optional!(
         "socket.send.buffer.bytes",
         send_buffer_bytes,
         Int,
         usize,
-        1..=1 << 30,
-        "what the kernel thinks best",
-        "bytes of answers the kernel keeps for a client that has not taken them"
+        1..=1_073_741_824,
+        "the operating system's default",
+        "the size in bytes of the socket send buffer of each connection"
     ),
     Setting {
         takes_effect: TakesEffect::AtRunTime,
-        ..number!("max.connections", connections_max, usize, 1..=2_147_483_647, "connections at a time")
+        ..number!(
+            "max.connections",
+            connections_max,
+            usize,
+            1..=2_147_483_647,
+            "the maximum number of open connections"
+        )
     },
     Setting {
         takes_effect: TakesEffect::AtRunTime,
@@ -210,7 +223,7 @@ pub(super) const SETTINGS: &[Setting] = &[
             connections_per_address_max,
             usize,
             1..=2_147_483_647,
-            "connections at a time from one address"
+            "the maximum number of open connections from one IP address"
         )
     },
     duration!(
@@ -218,26 +231,32 @@ pub(super) const SETTINGS: &[Setting] = &[
         connection_idle_max,
         1,
         Long,
-        "how long a connection may be silent before it is closed"
+        "how long a connection may be idle before it is closed"
     ),
-    duration!("socket.frame.timeout.ms", frame_timeout, 1, Long, "how long a begun request may take to arrive"),
+    duration!(
+        "socket.frame.timeout.ms",
+        frame_timeout,
+        1,
+        Long,
+        "how long a request may take to arrive after its first byte"
+    ),
     optional!(
         "log.min.free.bytes",
         free_bytes_min,
         Long,
         u64,
-        0..=u64::MAX,
-        "an eighth of a disk below 8 GiB, otherwise 5 % within 1 to 5 GiB",
-        "free bytes of the disk below which producers are refused"
+        0..=18_446_744_073_709_551_615,
+        "an eighth of a disk smaller than 8 GiB, otherwise 5% of the disk, at least 1 GiB and at most 5 GiB",
+        "the free disk space in bytes below which produce requests are rejected"
     ),
     optional!(
         "log.max.unsynced.bytes",
         unsynced_bytes_max,
         Long,
         u64,
-        1 << 20..=1 << 40,
+        1_048_576..=1_099_511_627_776,
         "64 MiB",
-        "bytes written and not synced, of all partitions, above which producers are slowed"
+        "the total unsynced bytes of all partitions above which producers are slowed down"
     ),
     duration!(
         "group.initial.rebalance.delay.ms",
@@ -251,78 +270,90 @@ pub(super) const SETTINGS: &[Setting] = &[
         group_session_timeout_min,
         1,
         Int,
-        "the shortest session a member may have"
+        "the shortest session timeout that a group member may request"
     ),
     duration!(
         "group.max.session.timeout.ms",
         group_session_timeout_max,
         1,
         Int,
-        "the longest session a member may have"
+        "the longest session timeout that a group member may request"
     ),
-    number!("group.max.size", group_size_max, usize, 1..=2_147_483_647, "members of one group"),
-    number!("offsets.topic.num.partitions", offsets_partitions, i32, 1..=1_000, "partitions of __consumer_offsets"),
+    number!(
+        "group.max.size",
+        group_size_max,
+        usize,
+        1..=2_147_483_647,
+        "the maximum number of members in a consumer group"
+    ),
+    number!(
+        "offsets.topic.num.partitions",
+        offsets_partitions,
+        i32,
+        1..=1_000,
+        "the number of partitions of __consumer_offsets"
+    ),
     number!(
         "offset.metadata.max.bytes",
         offset_metadata_bytes_max,
         usize,
         0..=1_048_576,
-        "bytes of the text that may go with a committed offset"
+        "the maximum size in bytes of the metadata of a committed offset"
     ),
     duration!(
         "offsets.retention.minutes",
         offsets_retention,
         60_000,
         Int,
-        "how long the offsets of a group without members are kept"
+        "how long the committed offsets of an empty group are kept"
     ),
     number!(
         "transaction.state.log.num.partitions",
         transactions_partitions,
         i32,
         1..=1_000,
-        "partitions of __transaction_state"
+        "the number of partitions of __transaction_state"
     ),
     duration!(
         "transaction.max.timeout.ms",
         transaction_timeout_max,
         1,
         Int,
-        "the longest timeout a producer may ask for its transactions"
+        "the longest transaction timeout that a producer may request"
     ),
     duration!(
         "transactional.id.expiration.ms",
         transactional_id_expiration,
         1,
         Int,
-        "how long a transactional id that nobody uses is remembered"
+        "how long an unused transactional id is kept"
     ),
     number!(
         "fetch.max.bytes",
         fetch_bytes_max,
         usize,
         1_024..=2_147_483_647,
-        "the largest answer to a fetch, but for a batch that is larger"
+        "the maximum size in bytes of a fetch response; a single larger batch is still returned"
     ),
     number!(
         "max.incremental.fetch.session.cache.slots",
         fetch_sessions_max,
         usize,
         0..=1_000_000,
-        "fetch sessions; 0 for none"
+        "the maximum number of incremental fetch sessions; 0 disables them"
     ),
     duration!(
         "min.incremental.fetch.session.eviction.ms",
         fetch_session_safe_for,
         1,
         Int,
-        "how long a fetch session is safe from others"
+        "how long a fetch session is protected from eviction"
     ),
     Setting {
         key: "telemetry.broker.spans",
         kind: ConfigKind::Text,
         expected: "off, sampled or slow",
-        documentation: "which produced batches get spans: none, those with a sampled record, those that took long",
+        documentation: "the produced batches that get spans: none (off), those with a sampled record (sampled), or slow ones (slow)",
         takes_effect: TakesEffect::AtRunTime,
         apply: |config, value| {
             config.span_mode = match value.trim() {
@@ -346,7 +377,7 @@ pub(super) const SETTINGS: &[Setting] = &[
             span_slow,
             1,
             Long,
-            "how long a batch takes until it is durable before it gets a span with telemetry.broker.spans=slow"
+            "how long a batch must take to become durable to get a span with telemetry.broker.spans=slow"
         )
     },
 ];

@@ -14,7 +14,7 @@ use crate::storage::log::format::{
     FormatError, leader_epoch_checkpoint, names, offset_checkpoint, partition_metadata, producer_snapshot,
 };
 
-const SEE_VERIFY: &str = "`pillion log verify` on the partition's directory says what to do";
+const SEE_VERIFY: &str = "run `pillion log verify` on the partition's directory for the fix";
 /// Lines of a text file that are shown; the broker's have a handful.
 const LINES_MAX: usize = 10_000;
 
@@ -89,7 +89,7 @@ fn dump_segment<E: From<InspectError>>(
                 let position = batch.position;
                 take(path, Item::Batch(batch.clone()))?;
                 if !batch.checksum_valid {
-                    let what = format!("the checksum is not {:08x}", batch.checksum);
+                    let what = format!("the batch does not match its checksum {:08x}", batch.checksum);
                     findings.damage(position, what, SEE_VERIFY);
                 } else if options.records {
                     dump_records(&segment, &batch, options, findings, &mut |item| take(path, item))?;
@@ -97,7 +97,7 @@ fn dump_segment<E: From<InspectError>>(
             }
             Piece::Zeroes { position, bytes } => take(path, Item::Zeroes { position, bytes })?,
             Piece::Unreadable { position, bytes, why } => {
-                findings.damage(position, format!("{bytes} bytes are no batch: {why}"), SEE_VERIFY);
+                findings.damage(position, format!("{bytes} bytes are not a valid batch: {why}"), SEE_VERIFY);
             }
         }
     }
@@ -111,7 +111,7 @@ fn dump_records<E: From<InspectError>>(
     findings: &mut Findings,
     take: &mut dyn FnMut(Item) -> Result<(), E>,
 ) -> Result<(), E> {
-    const CONSUME: &str = "read it with a consumer that has the memory for it";
+    const CONSUME: &str = "read it with a consumer that has enough memory";
     for streamed in segment.stream(batch, content_limits()) {
         match streamed {
             Ok(streamed) if options.offsets.contains(&streamed.record.offset) => {

@@ -50,10 +50,10 @@ impl Finding {
 }
 
 /// What a file that cannot be trusted any more is good for.
-pub(super) const REBUILT: &str = "delete the file while the broker is stopped: its next start builds it anew";
+pub(super) const REBUILT: &str = "stop the broker and delete the file; the broker rebuilds it at startup";
 
 /// The fix for a transaction index, which a start rebuilds only above the recovery point.
-pub(super) const RECOVERED: &str = "stop the broker and delete .kafka_cleanshutdown and recovery-point-offset-checkpoint: the next start reads every log and rebuilds the file";
+pub(super) const RECOVERED: &str = "stop the broker and delete .kafka_cleanshutdown and recovery-point-offset-checkpoint; at startup the broker reads every log and rebuilds the file";
 
 /// Findings of one file.
 #[derive(Debug)]
@@ -115,7 +115,7 @@ impl Findings {
                 file: self.file,
                 position: None,
                 what: format!("{} more findings in this file", self.left_out),
-                advice: "see to the first ones; what follows is often their consequence",
+                advice: "fix the first findings; they often cause the later ones",
             });
         }
         self.list

@@ -46,9 +46,10 @@ pub(super) fn offset_entries(
         let OffsetIndexEntry { relative_offset, position } = OffsetIndexEntry::decode(bytes);
         let (offset, position) = (base_offset.saturating_add(relative_offset.into()), u64::from(position));
         match last {
-            Some(last) if last.offset >= offset || last.position >= position => {
-                Err(format!("offset {offset} at {position} stands behind offset {} at {}", last.offset, last.position))
-            }
+            Some(last) if last.offset >= offset || last.position >= position => Err(format!(
+                "offset {offset} at byte {position} is out of order: it follows offset {} at byte {}",
+                last.offset, last.position
+            )),
             _ => Ok(OffsetEntry { at, offset, position }),
         }
     };
@@ -66,7 +67,7 @@ pub(super) fn time_entries(
         let offset = base_offset.saturating_add(relative_offset.into());
         match last {
             Some(last) if last.timestamp >= timestamp || last.offset > offset => Err(format!(
-                "timestamp {timestamp} of offset {offset} stands behind {} of {}",
+                "timestamp {timestamp} of offset {offset} is out of order: it follows timestamp {} of offset {}",
                 last.timestamp, last.offset
             )),
             _ => Ok(TimeEntry { at, timestamp, offset }),
@@ -85,7 +86,9 @@ pub(super) fn aborted_transactions(
         let AbortedTransaction { first_offset, last_offset, .. } = entry;
         let behind = last.map_or(-1, |(_, last)| last.last_offset);
         if !(0..last_offset).contains(&first_offset) || last_offset <= behind {
-            return Err(format!("a transaction from offset {first_offset} to {last_offset} behind {behind}"));
+            return Err(format!(
+                "the transaction from offset {first_offset} to {last_offset} is invalid or out of order: the previous one ends at {behind}"
+            ));
         }
         Ok((at, entry))
     };
@@ -127,13 +130,13 @@ fn entries<const N: usize, T: Copy + 'static>(
     let mut rest = Vec::new();
     file.by_ref().take(length - whole).read_to_end(&mut rest)?;
     if rest.iter().any(|byte| *byte != 0) {
-        findings.repairable(whole, format!("{} bytes where an entry of {N} belongs", rest.len()), advice);
+        findings.repairable(whole, format!("the file ends with a partial entry: {} of {N} bytes", rest.len()), advice);
     }
     if used < whole {
         findings.note(
             used,
-            format!("room for {} more entries", (whole - used) / N as u64),
-            "nothing: it is in use, or was",
+            format!("preallocated space for {} more entries", (whole - used) / N as u64),
+            "no action needed: this is normal for an index that is or was active",
         );
     }
     file.rewind()?;

@@ -51,10 +51,10 @@ pub enum InspectError {
         source: io::Error,
     },
     /// A directory in which there is nothing to look at.
-    #[error("{} holds no log: name a data directory, a partition's directory or a file of one", .0.display())]
+    #[error("{} contains no log. Specify a data directory, a partition directory or a file in one", .0.display())]
     NoLog(PathBuf),
     /// A batch too large to be looked into.
-    #[error("a batch of {bytes} bytes and {records} records is not looked into")]
+    #[error("a batch of {bytes} bytes and {records} records is too large to inspect")]
     BatchTooLarge {
         /// Its size in the file.
         bytes: u64,

@@ -200,7 +200,7 @@ impl Segment {
         let left = self.length.saturating_sub(position);
         Ok(match BatchHeader::parse(&bytes[..read]) {
             Ok(header) if header.size() as u64 > left => {
-                Err(format!("a batch of {} bytes with {left} left in the file", header.size()))
+                Err(format!("the batch has {} bytes, but only {left} are left in the file", header.size()))
             }
             Ok(header) => Ok(header),
             Err(error) => Err(in_words(&error)),
@@ -267,7 +267,7 @@ impl Pieces<'_> {
         let behind = position + header.size() as u64;
         // A batch that is not whole may have a wrong length too; then what follows it tells nothing.
         if !whole && !self.goes_on(&header, behind)? {
-            return self.unreadable(position, format!("a batch whose checksum is not {:08x}", header.checksum));
+            return self.unreadable(position, format!("the batch does not match its checksum {:08x}", header.checksum));
         }
         let batch = Batch::new(position, &header, whole);
         if whole {

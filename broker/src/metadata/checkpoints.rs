@@ -157,7 +157,7 @@ fn read(disk: &dyn Disk, path: &Path) -> io::Result<Option<Offsets>> {
     let text = String::from_utf8(content).ok().filter(|text| !text.is_empty());
     let decoded = text.and_then(|text| offset_checkpoint::decode(&text).ok());
     let Some(entries) = decoded else {
-        tracing::warn!(path = %path.display(), "passing over a checkpoint file that cannot be read");
+        tracing::warn!(path = %path.display(), "ignoring a checkpoint file that cannot be read");
         return Ok(None);
     };
     let mut offsets = Offsets::new();

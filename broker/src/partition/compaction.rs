@@ -58,8 +58,9 @@ impl Partition {
         if let Some(until) = statistics.kept_whole_until {
             tracing::warn!(
                 topic = %self.topic, partition = self.index, last_offset = until - 1,
-                "compaction kept batches whole that exceed its memory or decompress to more than 128 MiB, and keeps later \
-                 tombstones so that deleted keys stay deleted; raise {} and restart, or delete the records up to this offset",
+                "compaction skipped batches that exceed its memory or decompress to more than 128 MiB, and keeps \
+                 later tombstones so that deleted keys stay deleted. Raise {} and restart, or delete the records up \
+                 to this offset",
                 MemoryBudget::KEY
             );
         }
@@ -84,7 +85,7 @@ impl Partition {
         };
         let finished = finish();
         if matches!(finished, Err(CompactionError::Write { .. })) {
-            self.go_offline("compacted segments were put in their place in part only; a restart finishes that");
+            self.go_offline("compaction replaced only some of the segments. Restart the broker to complete it");
         }
         finished.map(|()| true)
     }

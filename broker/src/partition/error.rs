@@ -16,13 +16,13 @@ pub(crate) enum AppendError {
     #[error(transparent)]
     Marker(#[from] MarkerError),
     /// The transaction that a batch belongs to ended before the batch came.
-    #[error("the batch's transaction has ended meanwhile")]
+    #[error("the batch's transaction has already ended")]
     TransactionEnded,
     /// The disk refused the write.
     #[error("cannot write the batch")]
     Log(#[source] Arc<LogError>),
     /// A sync failed before; what the page cache holds is no evidence of what the disk does.
-    #[error("the partition is offline after a failed sync; look at the disk, then restart the broker")]
+    #[error("the partition is offline after a failed sync. Check the disk, then restart the broker")]
     Offline,
     /// Neither read nor written, for this reason.
     #[error("the partition is offline: {0}")]
@@ -31,10 +31,10 @@ pub(crate) enum AppendError {
     #[error("the topic was deleted")]
     Deleted,
     /// The disk is nearly full.
-    #[error("the disk has too little free space; make room, or lower log.min.free.bytes")]
+    #[error("the disk has too little free space. Free up space, or lower log.min.free.bytes")]
     OutOfSpace,
     /// The memory for idempotent producers is used up by active ones.
-    #[error("the broker tracks too many idempotent producers; reuse producers, or raise memory.budget.bytes")]
+    #[error("the broker tracks too many idempotent producers. Reuse producers, or raise memory.budget.bytes")]
     ProducerLimit,
 }
 

@@ -113,7 +113,7 @@ impl LogMemory {
             tracing::warn!(
                 limit = limits.segments,
                 segment_bytes = self.deferred_roll_bytes,
-                "too many segments: smaller ones are not rolled; raise segment.bytes or segment.ms, or raise {}",
+                "too many segments, so small segments are no longer rolled. Raise segment.bytes or segment.ms, or raise {}",
                 MemoryBudget::KEY
             );
         }
@@ -142,7 +142,7 @@ impl Partition {
             if is_due(&memory.producers_warned_ms) {
                 tracing::warn!(
                     limit = memory.limits.map(|limits| limits.producers),
-                    "too many idempotent producers: new ones are refused until others are idle; reuse producers, or raise {}",
+                    "too many idempotent producers: new ones are refused until others are idle. Reuse producers, or raise {}",
                     MemoryBudget::KEY
                 );
             }

@@ -289,7 +289,7 @@ impl State {
     /// Notes down that a sync failed, for the next start: the page cache is no evidence of what is on disk.
     fn note_sync_failure(&self) {
         if let Err(error) = self.log.mark_sync_failed(self.durable_end) {
-            tracing::error!(%error, "cannot note down up to where the log is durable");
+            tracing::error!(%error, "cannot record the log's last durable offset");
         }
     }
 

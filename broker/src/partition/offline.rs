@@ -86,7 +86,7 @@ impl Partition {
 
     /// Ends service: what is on disk is not what is known of it any more, and a restart finds out what is.
     pub(super) fn go_offline(&self, reason: &str) {
-        tracing::error!(topic = %self.topic, partition = self.index, reason, "partition is offline; look at the disk, then restart the broker");
+        tracing::error!(topic = %self.topic, partition = self.index, reason, "partition is offline. Check the disk, then restart the broker");
         let checkpoint = self.checkpoint();
         let mut state = self.state.lock();
         if state.closed.is_some() {

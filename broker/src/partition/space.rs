@@ -103,13 +103,13 @@ impl SpaceGuard {
             if low {
                 tracing::error!(
                     free_bytes = space.free, free_bytes_min = free_min, directory = %self.directory.display(),
-                    "disk nearly full: producers are refused; shorten retention, delete records, or lower log.min.free.bytes"
+                    "disk nearly full: produce requests are rejected. Shorten retention, delete records, or lower log.min.free.bytes"
                 );
                 if let Some(reserve) = self.reserve() {
                     reserve.wake_maintenance();
                 }
             } else {
-                tracing::info!(free_bytes = space.free, "the disk has room again: producers are served");
+                tracing::info!(free_bytes = space.free, "the disk has free space again: produce requests are accepted");
             }
         }
     }

@@ -36,7 +36,7 @@ impl SyncJob for Partition {
             Err(error) => {
                 tracing::error!(
                     topic = %self.topic, partition = self.index, %error,
-                    "a sync failed: the partition is offline until the broker is restarted; look at the disk"
+                    "a sync failed, so the partition is offline. Check the disk, then restart the broker"
                 );
                 state.note_sync_failure();
                 state.end(AppendError::Offline, &self.shared.dirty)

@@ -124,7 +124,10 @@ pub(crate) fn admit(
     check_fields(&header)?;
     let sent = header.compression().map_err(|error| Rejection::invalid(&error))?;
     if sent == Compression::Zstd && admission.produce_version < 7 {
-        return Err(Rejection::new(ErrorCode::UnsupportedCompressionType, "zstd needs Produce version 7"));
+        return Err(Rejection::new(
+            ErrorCode::UnsupportedCompressionType,
+            "zstd compression requires Produce version 7 or later",
+        ));
     }
     check_timestamps(&header, admission)?;
     let kept = admission.compression.unwrap_or(sent);
@@ -149,34 +152,36 @@ fn one_whole_batch(records: &Bytes) -> Result<BatchHeader, Rejection> {
     if records.len() < HEADER_BYTES {
         return match (records.get(8..12), records.get(16)) {
             (Some(length), _) if i32::from_be_bytes([length[0], length[1], length[2], length[3]]) < 14 => {
-                Err(Rejection::new(ErrorCode::CorruptMessage, "batch length is below any format's header"))
+                Err(Rejection::new(ErrorCode::CorruptMessage, "the batch length is smaller than any batch header"))
             }
-            (_, Some(magic)) if *magic > 2 => Err(Rejection::new(ErrorCode::CorruptMessage, "magic is above 2")),
-            _ => Err(invalid("a partition needs one whole record batch")),
+            (_, Some(magic)) if *magic > 2 => {
+                Err(Rejection::new(ErrorCode::CorruptMessage, "the magic byte is greater than 2"))
+            }
+            _ => Err(invalid("the request has no complete record batch for the partition")),
         };
     }
     let header = BatchHeader::parse(records).map_err(|error| match error {
-        RecordsError::UnsupportedMagic(0 | 1) => invalid("only record format v2 is taken"),
+        RecordsError::UnsupportedMagic(0 | 1) => invalid("only record format v2 is supported"),
         other => Rejection::new(ErrorCode::CorruptMessage, other.to_string()),
     })?;
     if header.size() > records.len() {
-        return Err(invalid("the record batch is cut off"));
+        return Err(invalid("the record batch is truncated"));
     }
     if header.size() < records.len() {
-        return Err(invalid("a partition takes exactly one record batch a request"));
+        return Err(invalid("a request must have exactly one record batch per partition"));
     }
     BatchHeader::verify(records).map_err(|error| Rejection::new(ErrorCode::CorruptMessage, error.to_string()))
 }
 
 fn check_fields(header: &BatchHeader) -> Result<(), Rejection> {
     let problem = if header.base_offset != 0 {
-        "base offset is not 0"
+        "the batch's base offset must be 0"
     } else if header.record_count <= 0 {
-        "record count is not above 0"
+        "the batch's record count must be greater than 0"
     } else if header.last_offset_delta != header.record_count - 1 {
-        "record count does not match the offsets"
+        "the batch's record count does not match its offsets"
     } else if header.is_control() {
-        "control batches come from brokers only"
+        "clients cannot write control batches"
     } else if header.producer_id >= 0 && header.base_sequence < 0 {
         "an idempotent producer's batch has no sequence number"
     } else if header.producer_id >= 0 && header.producer_epoch < 0 {
@@ -190,7 +195,7 @@ fn check_fields(header: &BatchHeader) -> Result<(), Rejection> {
 fn check_size(size: usize, admission: &Admission) -> Result<(), Rejection> {
     let limit = admission.batch_bytes_max;
     if size > limit {
-        let message = format!("batch of {size} bytes is over max.message.bytes={limit}");
+        let message = format!("the batch of {size} bytes exceeds max.message.bytes={limit}");
         return Err(Rejection::new(ErrorCode::MessageTooLarge, message));
     }
     Ok(())
@@ -199,7 +204,7 @@ fn check_size(size: usize, admission: &Admission) -> Result<(), Rejection> {
 fn check_timestamps(header: &BatchHeader, admission: &Admission) -> Result<(), Rejection> {
     let invalid = |message: String| Err(Rejection::new(ErrorCode::InvalidTimestamp, message));
     if header.timestamp_type() == TimestampType::LogAppendTime {
-        return invalid("only the broker sets LogAppendTime".to_owned());
+        return invalid("a producer cannot set the timestamp type LogAppendTime".to_owned());
     }
     let timestamp = header.max_timestamp;
     if !admission.takes_producers_time() {

@@ -33,13 +33,13 @@ pub(crate) fn raise_limit() -> usize {
         limit.current = limit.maximum.or(before.max(Some(OPEN_MAX)));
         if let Err(error) = setrlimit(Resource::Nofile, limit) {
             limit.current = before;
-            tracing::warn!(%error, limit = before, "cannot raise the limit of open files; many clients may need more (ulimit -n)");
+            tracing::warn!(%error, limit = before, "cannot raise the open file limit (ulimit -n), which may be too low for many clients");
         }
     }
     if let Some(limit) = limit.current.filter(|limit| *limit < CONNECTIONS_USUAL) {
         tracing::warn!(
             limit,
-            "few files may be open at once, and each connection is one: raise the hard limit (ulimit -Hn, LimitNOFILE= of systemd, --ulimit nofile= of a container)"
+            "the open file limit is low, and each connection uses one file descriptor. Raise the hard limit (ulimit -Hn, LimitNOFILE= in systemd, --ulimit nofile= for a container)"
         );
     }
     let files = limit.current.map_or(FILES_MAX, |limit| limit / FILES_SHARE).clamp(FILES_MIN, FILES_MAX);

@@ -51,7 +51,7 @@ pub(crate) fn clear(disk: &dyn Disk, root: &Path, topics: &[(String, TopicRecord
             continue;
         }
         let aside = root.join(free_name(&mut taken, &entry.name));
-        tracing::warn!(from = %entry.path.display(), to = %aside.display(), "a folder of no known topic is put aside");
+        tracing::warn!(from = %entry.path.display(), to = %aside.display(), "moving aside a directory that belongs to no known topic");
         disk.rename(&entry.path, &aside).map_err(|source| failed(&entry.path, source))?;
     }
     Ok(())

@@ -39,7 +39,9 @@ impl Maintenance {
             .spawn(run)
         {
             Ok(thread) => threads.push(thread),
-            Err(error) => tracing::error!(%error, thread = name, "cannot start a thread: logs only grow"),
+            Err(error) => {
+                tracing::error!(%error, thread = name, "cannot start a log maintenance thread, so the logs will keep growing")
+            }
         };
         let (rounds, for_rounds) = (Rounds::new(Arc::clone(broker)), Arc::clone(&signal));
         spawn("log-maintenance", Box::new(move || rounds.run(&for_rounds)));
@@ -172,7 +174,7 @@ impl Rounds {
             }
         }
         if let Err(error) = broker.complete_start() {
-            tracing::debug!(%error, "cannot complete the start yet");
+            tracing::debug!(%error, "cannot complete the deferred startup writes yet");
         }
         if let Some(reserve) = shared.space.reserve() {
             reserve.probe();
@@ -236,7 +238,7 @@ impl Rounds {
         let jumped = (now_ms - self.last.1 - elapsed_ms).abs() > JUMP_MS_MAX;
         self.last = (now, now_ms);
         if jumped {
-            tracing::warn!("the clock was set: nothing is deleted by it in this round");
+            tracing::warn!("the wall clock jumped, so this retention check is skipped");
             return;
         }
         let topics = self.broker.topics.snapshot();
@@ -246,7 +248,7 @@ impl Rounds {
         }
         // What is to go must not come back: the logs' new starts are on disk before a segment goes.
         if moved && let Err(error) = self.broker.write_checkpoints() {
-            tracing::warn!(%error, "cannot write down where logs start: nothing is deleted");
+            tracing::warn!(%error, "cannot write the log start offset checkpoint, so no segments are deleted");
             return;
         }
         self.remove_segments(topics.all().flat_map(|topic| &topic.partitions), now_ms);

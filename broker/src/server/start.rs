@@ -69,7 +69,7 @@ pub enum StartError {
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// A listener's address is not to be had.
-    #[error("cannot listen on {bind}; choose another address, or stop what uses it")]
+    #[error("cannot listen on {bind}. Choose another address, or stop the process that uses it")]
     Listen {
         /// The address.
         bind: String,
@@ -78,7 +78,7 @@ pub enum StartError {
         source: io::Error,
     },
     /// No listener was configured.
-    #[error("no listener is configured; give one, as 127.0.0.1:9092")]
+    #[error("no listener is configured. Specify one, for example 127.0.0.1:9092")]
     NoListener,
     /// The checkpoint files cannot be written.
     #[error("cannot write the checkpoint files in {}", directory.display())]
@@ -90,7 +90,7 @@ pub enum StartError {
         source: Box<dyn std::error::Error + Send + Sync>,
     },
     /// The runtime ended while the broker started.
-    #[error("the runtime ended while the broker started")]
+    #[error("the process began to shut down while the broker was starting")]
     RuntimeEnded,
 }
 
@@ -134,7 +134,7 @@ impl Broker {
         }
         let addresses = bound.iter().map(|bound| (bound.listener.name.clone(), bound.listener.bound)).collect();
         if config.durability == Durability::Async {
-            tracing::warn!("log.durability=async: acknowledged records are lost if the power is cut");
+            tracing::warn!("log.durability=async: acknowledged records can be lost in a power failure");
         }
         let opened = tokio::task::spawn_blocking(move || open(disk, config)).await;
         let (state, directory) = opened.map_err(|_| StartError::RuntimeEnded)??;
@@ -219,7 +219,7 @@ pub enum StopError {
     #[error("cannot write the checkpoint files")]
     Checkpoints(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// The runtime ended first.
-    #[error("the runtime ended before the logs were closed")]
+    #[error("the process began to shut down before the logs were closed")]
     RuntimeEnded,
 }
 

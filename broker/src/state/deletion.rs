@@ -85,7 +85,7 @@ impl BrokerState {
             tracing::warn!(
                 topic = name,
                 error = in_words(&error),
-                "a deleted topic's files are still there; they go before its name is used again, or at the next start"
+                "cannot remove a deleted topic's files; they are removed before its name is reused, or at the next startup"
             );
         }
         Ok(())
@@ -145,7 +145,7 @@ impl BrokerState {
             Err(error) => return Err(error),
         }
         if let Err(error) = self.partitions.disk().remove(aside) {
-            tracing::warn!(path = %aside.display(), %error, "cannot remove a deleted partition; the next start does");
+            tracing::warn!(path = %aside.display(), %error, "cannot remove a deleted partition; it is removed at the next startup");
         }
         Ok(())
     }

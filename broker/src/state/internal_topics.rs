@@ -37,7 +37,7 @@ impl BrokerState {
         let segment_bytes = self.topic_defaults().volume.internal_segment_bytes().to_string();
         let entries = [("cleanup.policy", "compact"), ("segment.bytes", segment_bytes.as_str())];
         let config = TopicConfig::new(entries, &self.topic_defaults()).map_err(|error| {
-            tracing::error!(%error, "a setting of {name} is not taken");
+            tracing::error!(%error, "a setting of the internal topic {name} is invalid");
             ErrorCode::CoordinatorNotAvailable
         })?;
         match self.create_topics(vec![TopicSpec { name: name.to_owned(), partitions, config }]).pop() {
@@ -47,7 +47,7 @@ impl BrokerState {
                 self.topics.by_name(name).ok_or(ErrorCode::CoordinatorNotAvailable)
             }
             Some(Err(error)) => {
-                tracing::error!(%error, "cannot make {name}: there are no coordinators until it can be made");
+                tracing::error!(%error, "cannot create the internal topic {name}; its coordinator is unavailable until it is created");
                 Err(ErrorCode::CoordinatorNotAvailable)
             }
             None => Err(ErrorCode::CoordinatorNotAvailable),

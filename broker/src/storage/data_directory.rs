@@ -33,10 +33,10 @@ pub enum DataDirectoryError {
         source: io::Error,
     },
     /// Another process has it.
-    #[error("the data directory {} is in use by another process; stop that one, or choose another --data-dir", .0.display())]
+    #[error("the data directory {} is in use by another process. Stop that process, or choose another --data-dir", .0.display())]
     InUse(PathBuf),
     /// It was written by a newer version.
-    #[error("the data directory {} has format {found}, this program knows up to {FORMAT}; start a newer pillion", path.display())]
+    #[error("the data directory {} has format {found}, but this version of pillion supports formats up to {FORMAT}. Start a newer pillion", path.display())]
     NewerFormat {
         /// The directory.
         path: PathBuf,
@@ -44,7 +44,7 @@ pub enum DataDirectoryError {
         found: String,
     },
     /// It belongs to another node.
-    #[error("the data directory {} belongs to node {found}, not {node_id}; set node.id={found}", path.display())]
+    #[error("the data directory {} belongs to node {found}, not {node_id}. Set node.id={found}", path.display())]
     OtherNode {
         /// The directory.
         path: PathBuf,

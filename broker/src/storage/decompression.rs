@@ -43,7 +43,10 @@ struct State {
 
 /// Other batches held the pool until the deadline.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
-#[error("the memory for decompression stayed in use by other batches; retry, or raise {}", MemoryBudget::KEY)]
+#[error(
+    "timed out waiting for decompression memory that other batches are using. Retry, or raise {}",
+    MemoryBudget::KEY
+)]
 pub(crate) struct Busy;
 
 /// Bytes of the pool, which return to it when this is dropped.

@@ -21,7 +21,7 @@ pub(crate) const INTERNAL: [&str; 2] = ["__consumer_offsets", "__transaction_sta
 /// A name no topic may have.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error(
-    "topic name is not allowed: it has 1 to 249 characters of a-z, A-Z, 0-9, '.', '_' and '-', and is not '.', '..' or that of the metadata"
+    "topic name is not allowed: it must have 1 to 249 characters from a-z, A-Z, 0-9, '.', '_' and '-', and must not be '.', '..' or the name of the metadata topic"
 )]
 pub(crate) struct InvalidTopicName;
 

@@ -152,7 +152,7 @@ fn on_a_full_disk_a_change_is_refused_with_the_reason_and_made_once_there_is_roo
             for _ in 0..2 {
                 let (code, message) = (change.make)(&mut client);
                 assert_eq!(code, STORAGE_ERROR, "{}: {message:?}", change.name);
-                let says_why = message.is_some_and(|message| message.contains("make room on the broker's disk"));
+                let says_why = message.is_some_and(|message| message.contains("Free up space on the broker's disk"));
                 // The answer about deleted records has no place for words.
                 assert_eq!(says_why, change.name != "records are deleted", "{}", change.name);
                 assert!(!(change.is_made)(&mut client), "{}", change.name);

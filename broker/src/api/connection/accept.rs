@@ -78,7 +78,7 @@ impl Accept {
                 let derived = if maxima.0 < config.connections_max { ", derived from memory.budget.bytes" } else { "" };
                 tracing::warn!(
                     %peer,
-                    "refusing a connection: max.connections or max.connections.per.ip is reached (max.connections is {}{derived})",
+                    "refusing a connection: max.connections or max.connections.per.ip has been reached (max.connections is {}{derived})",
                     maxima.0
                 );
             }
@@ -86,7 +86,7 @@ impl Accept {
         };
         // Answers are small and waited for.
         if let Err(error) = stream.set_nodelay(true) {
-            tracing::debug!(%peer, %error, "connection was gone at once");
+            tracing::debug!(%peer, %error, "the connection closed immediately after it was accepted");
             return;
         }
         let connection = Connection::new(

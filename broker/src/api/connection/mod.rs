@@ -330,7 +330,7 @@ impl Connection {
             !parked.is_done()
         });
         if self.frame_deadline().is_some_and(|deadline| deadline <= now) {
-            tracing::warn!(peer = %self.session.peer, "closing the connection: a request began and did not arrive");
+            tracing::warn!(peer = %self.session.peer, "closing the connection: a request did not arrive completely within socket.frame.timeout.ms");
             return false;
         }
         if now.duration_since(self.last_active) < self.broker.config.connection_idle_max {
@@ -347,7 +347,7 @@ impl Connection {
             parked.expire();
         }
         if tokio::time::timeout(DRAIN_TIMEOUT, self.queue.drain()).await.is_err() {
-            tracing::debug!(peer = %self.session.peer, "answers in flight were not taken in time");
+            tracing::debug!(peer = %self.session.peer, "the client did not read its pending responses in time");
         }
     }
 }

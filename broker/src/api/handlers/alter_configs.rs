@@ -33,7 +33,10 @@ pub(crate) fn handle(call: Call, request: AlterConfigsRequest) -> Flow {
 
 fn alter(broker: &BrokerState, resource: &AlterConfigsResource, validate_only: bool) -> Result<(), Refusal> {
     if resource.resource_type == BROKER_LOGGER {
-        return Err((ErrorCode::InvalidRequest, "loggers are not changed all at once".to_owned()));
+        return Err((
+            ErrorCode::InvalidRequest,
+            "AlterConfigs cannot change log levels. Use IncrementalAlterConfigs".to_owned(),
+        ));
     }
     let names: Vec<_> = resource.configs.iter().map(|config| config.name.as_str()).collect();
     let resource_of = resource_of(broker, resource.resource_type, &resource.resource_name, &names)?;

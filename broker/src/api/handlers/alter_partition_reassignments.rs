@@ -38,10 +38,10 @@ fn reassign(broker: &BrokerState, name: &str, asked: &ReassignablePartition) -> 
     let index = asked.partition_index;
     let held = broker.topics.by_name(name).and_then(|topic| topic.partition(index).cloned());
     if held.is_none() {
-        return Err((ErrorCode::UnknownTopicOrPartition, "there is no such partition".to_owned()));
+        return Err((ErrorCode::UnknownTopicOrPartition, "the partition does not exist".to_owned()));
     }
     match &asked.replicas {
-        None => Err((ErrorCode::NoReassignmentInProgress, "nothing is under way".to_owned())),
+        None => Err((ErrorCode::NoReassignmentInProgress, "no partition reassignment is in progress".to_owned())),
         Some(replicas) => check_replicas(broker.config.node_id, replicas),
     }
 }
@@ -51,13 +51,13 @@ pub(super) fn check_replicas(node_id: i32, replicas: &[i32]) -> Result<(), Refus
     let refuse = |message: String| Err((ErrorCode::InvalidReplicaAssignment, message));
     let mut seen = HashSet::new();
     if replicas.is_empty() {
-        return refuse("a partition needs a replica".to_owned());
+        return refuse("a partition needs at least one replica".to_owned());
     }
     if let Some(other) = replicas.iter().find(|node| **node != node_id) {
-        return refuse(format!("there is no node {other}: node {node_id} is the only one"));
+        return refuse(format!("node {other} does not exist: node {node_id} is the only node in the cluster"));
     }
     match replicas.iter().find(|node| !seen.insert(**node)) {
-        Some(twice) => refuse(format!("node {twice} is named twice")),
+        Some(twice) => refuse(format!("node {twice} is listed more than once")),
         None => Ok(()),
     }
 }

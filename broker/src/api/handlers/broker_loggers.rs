@@ -65,12 +65,18 @@ fn change(config: &AlterableConfig) -> Result<LoggerChange, Refusal> {
             let level = LEVELS.iter().find(|(known, _)| *known == value).map(|(_, level)| *level);
             let level = level.ok_or_else(|| {
                 let known = LEVELS.map(|(known, _)| known).join(", ");
-                (ErrorCode::InvalidConfig, format!("{name} cannot have the level {value}; levels are {known}"))
+                (
+                    ErrorCode::InvalidConfig,
+                    format!("{value} is not a valid log level for {name}. The valid levels are {known}"),
+                )
             })?;
             Ok((name.clone(), Some(level)))
         }
         1 => Ok((name.clone(), None)),
-        _ => Err((ErrorCode::InvalidRequest, format!("the level of {name} is no list: set or delete it"))),
+        _ => Err((
+            ErrorCode::InvalidRequest,
+            format!("the log level of {name} is not a list, so it can only be set or deleted"),
+        )),
     }
 }
 

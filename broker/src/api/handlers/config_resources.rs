@@ -41,16 +41,16 @@ pub(super) fn resource_of<'a>(
 ) -> Result<Resource<'a>, Refusal> {
     named_once(names.iter().copied())?;
     match resource_type {
-        TOPIC if name.is_empty() => invalid("there are no settings for all topics; name one".to_owned()),
+        TOPIC if name.is_empty() => invalid("default topic configs are not supported. Specify a topic name".to_owned()),
         TOPIC => match check_topic_name(name) {
             Ok(()) => Ok(Resource::Topic(name)),
             Err(error) => Err((ErrorCode::InvalidTopicException, error.to_string())),
         },
         BROKER if name.is_empty() => Ok(Resource::Broker(Scope::EveryBroker)),
         BROKER => check_node(broker, name).map(|()| Resource::Broker(Scope::ThisBroker)),
-        CLIENT_METRICS => invalid("clients' metrics are not collected here".to_owned()),
-        GROUP => invalid("groups have no settings here".to_owned()),
-        other => invalid(format!("resource type {other} is not known")),
+        CLIENT_METRICS => invalid("client metrics are not supported".to_owned()),
+        GROUP => invalid("group configs are not supported".to_owned()),
+        other => invalid(format!("unknown resource type {other}")),
     }
 }
 
@@ -59,7 +59,7 @@ pub(super) fn named_once<'a>(names: impl Iterator<Item = &'a str>) -> Result<(),
     let mut seen = HashSet::new();
     for name in names {
         if !seen.insert(name) {
-            return invalid(format!("{name} is named twice"));
+            return invalid(format!("{name} is listed more than once"));
         }
     }
     Ok(())
@@ -71,7 +71,7 @@ pub(super) fn check_node(broker: &BrokerState, name: &str) -> Result<(), Refusal
     match name.parse::<i32>() {
         Ok(named) if named == node_id => Ok(()),
         Ok(named) => invalid(format!("this is node {node_id}, not {named}")),
-        Err(_) => invalid(format!("a node's name is its id, a number, and {name} is none")),
+        Err(_) => invalid(format!("the name of a broker resource must be a numeric node id, not {name}")),
     }
 }
 
@@ -126,7 +126,7 @@ pub(super) fn times_named<K: Hash + Eq>(keys: impl Iterator<Item = K>) -> HashMa
 /// Refuses what is named more than once: which change would hold?
 pub(super) fn once<K: Hash + Eq>(named: &HashMap<K, usize>, key: &K) -> Result<(), Refusal> {
     match named.get(key) {
-        Some(times) if *times > 1 => invalid("named twice in the request".to_owned()),
+        Some(times) if *times > 1 => invalid("listed more than once in the request".to_owned()),
         _ => Ok(()),
     }
 }

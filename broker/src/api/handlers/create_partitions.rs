@@ -29,7 +29,7 @@ pub(crate) fn handle(call: Call, request: CreatePartitionsRequest) -> Flow {
                 if is_too_large {
                     return Err((
                         ErrorCode::PolicyViolation,
-                        format!("a request adds up to {PARTITIONS_MAX} partitions"),
+                        format!("one request can add at most {PARTITIONS_MAX} partitions"),
                     ));
                 }
                 add(&call.broker, &topic, request.validate_only)
@@ -55,11 +55,16 @@ fn add(broker: &BrokerState, asked: &CreatePartitionsTopic, validate_only: bool)
         return Err((ErrorCode::UnknownTopicOrPartition, "topic does not exist".to_owned()));
     };
     if topic.is_internal() {
-        return Err((ErrorCode::InvalidRequest, "the broker's own topics keep their partitions".to_owned()));
+        return Err((ErrorCode::InvalidRequest, "partitions cannot be added to an internal topic".to_owned()));
     }
     let (held, count) = (topic.partitions.len() as i32, asked.count);
     if count <= held {
-        return Err((ErrorCode::InvalidPartitions, format!("the topic has {held} partitions, {count} are not more")));
+        return Err((
+            ErrorCode::InvalidPartitions,
+            format!(
+                "the topic already has {held} partitions. The new count must be higher than that, but it is {count}"
+            ),
+        ));
     }
     if let Some(assignments) = &asked.assignments {
         check_assignments(broker.config.node_id, assignments, count - held)?;
@@ -84,6 +89,6 @@ fn check_assignments(node_id: i32, assignments: &[CreatePartitionsAssignment], a
     if assignments.len() == added as usize {
         return Ok(());
     }
-    let message = format!("{added} partitions are added, and {} are assigned", assignments.len());
+    let message = format!("the request adds {added} partitions but has replica assignments for {}", assignments.len());
     Err((ErrorCode::InvalidReplicaAssignment, message))
 }

@@ -58,7 +58,7 @@ fn create(broker: &BrokerState, request: CreateTopicsRequest) -> Vec<Outcome> {
             let name = topic.name.clone();
             let checked = once(&named, &name).and_then(|()| {
                 if is_too_large {
-                    let message = format!("a request makes up to {PARTITIONS_MAX} partitions");
+                    let message = format!("one request can create at most {PARTITIONS_MAX} partitions");
                     return Err((ErrorCode::PolicyViolation, message));
                 }
                 check(broker, &mut admission, topic)
@@ -84,7 +84,7 @@ fn create(broker: &BrokerState, request: CreateTopicsRequest) -> Vec<Outcome> {
                 Err(error) => {
                     let (code, message) = (ErrorCode::from(&error), in_words(&error));
                     if code == ErrorCode::KafkaStorageError {
-                        tracing::warn!(topic = result.name, error = message, "cannot make a topic");
+                        tracing::warn!(topic = result.name, error = message, "cannot create a topic");
                     }
                     *result = refused(std::mem::take(&mut result.name), (code, message));
                 }
@@ -113,7 +113,10 @@ fn check(
     check_topic_name(&topic.name).map_err(|error| (ErrorCode::InvalidTopicException, error.to_string()))?;
     admission.check_name(&topic.name).map_err(|error| refusal(error.into()))?;
     if is_reserved(&topic.name) {
-        let reason = format!("the name {} is kept for a topic that the broker makes when it needs it", topic.name);
+        let reason = format!(
+            "the name {} is reserved for an internal topic, which the broker creates when it is needed",
+            topic.name
+        );
         return Err((ErrorCode::InvalidRequest, reason));
     }
     let partitions = partitions(broker, &topic)?;
@@ -133,19 +136,23 @@ fn check(
 fn partitions(broker: &BrokerState, topic: &CreatableTopic) -> Result<i32, Refusal> {
     if !topic.assignments.is_empty() {
         if topic.num_partitions != -1 || topic.replication_factor != -1 {
-            let message = "an assignment and a number of partitions or replicas exclude each other".to_owned();
+            let message =
+                "a replica assignment cannot be combined with a partition count or a replication factor".to_owned();
             return Err((ErrorCode::InvalidRequest, message));
         }
         return assigned(broker.config.node_id, &topic.assignments);
     }
     if !matches!(topic.replication_factor, -1 | 1) {
-        let message = format!("replication factor {} is not possible on one node; use 1", topic.replication_factor);
+        let message = format!(
+            "replication factor {} is not possible on one node. Use a replication factor of 1",
+            topic.replication_factor
+        );
         return Err((ErrorCode::InvalidReplicationFactor, message));
     }
     match topic.num_partitions {
         -1 => Ok(broker.config.default_partitions),
         number if number > 0 => Ok(number),
-        number => Err((ErrorCode::InvalidPartitions, format!("a topic has at least one partition, not {number}"))),
+        number => Err((ErrorCode::InvalidPartitions, format!("a topic needs at least one partition, not {number}"))),
     }
 }
 
@@ -154,7 +161,7 @@ fn assigned(node_id: i32, assignments: &[CreatableReplicaAssignment]) -> Result<
     let mut indexes: Vec<_> = assignments.iter().map(|assignment| assignment.partition_index).collect();
     indexes.sort_unstable();
     if !indexes.iter().zip(0..).all(|(index, expected)| *index == expected) {
-        let message = "partitions are numbered from 0, without gaps, each once".to_owned();
+        let message = "the assigned partitions must be numbered from 0, without gaps or duplicates".to_owned();
         return Err((ErrorCode::InvalidReplicaAssignment, message));
     }
     assignments.iter().try_for_each(|assignment| check_replicas(node_id, &assignment.broker_ids))?;

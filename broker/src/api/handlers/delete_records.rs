@@ -61,7 +61,7 @@ fn make_durable(broker: &BrokerState, results: &mut [DeleteRecordsTopicResult]) 
     let Err(error) = written else { return };
     // Some of it may be on disk: it is taken back as far as the disk lets it.
     let _ = broker.write_checkpoints();
-    tracing::warn!(error = in_words(&error), "cannot write down where logs start");
+    tracing::warn!(error = in_words(&error), "cannot write the log start offset checkpoint");
     for result in results.iter_mut().flat_map(|topic| &mut topic.partitions).filter(|result| is_changed(result)) {
         (result.low_watermark, result.error_code) = (NO_OFFSET, ErrorCode::KafkaStorageError.code());
     }

@@ -66,14 +66,14 @@ fn find(topics: &TopicsSnapshot, asked: &DeleteTopicState) -> Result<Arc<Topic>,
     let found = match (&asked.name, asked.topic_id.is_nil()) {
         (Some(name), true) => topics.by_name(name).ok_or(ErrorCode::UnknownTopicOrPartition),
         (None, false) => topics.by_id(&asked.topic_id).ok_or(ErrorCode::UnknownTopicId),
-        _ => return Err((ErrorCode::InvalidRequest, "a topic is named by its name or by its id".to_owned())),
+        _ => return Err((ErrorCode::InvalidRequest, "specify either the topic name or the topic id".to_owned())),
     };
     found.cloned().map_err(|code| (code, "topic does not exist".to_owned()))
 }
 
 fn delete(broker: &BrokerState, topic: &Topic) -> Result<(), Refusal> {
     if topic.is_internal() {
-        return Err((ErrorCode::InvalidRequest, "the broker needs this topic itself".to_owned()));
+        return Err((ErrorCode::InvalidRequest, "an internal topic cannot be deleted".to_owned()));
     }
     broker.delete_topic(&topic.name).map_err(|error| {
         tracing::warn!(topic = %topic.name, error = in_words(&error), "cannot delete a topic");

@@ -9,7 +9,7 @@ use crate::api::dispatch::{Call, Flow};
 pub(crate) fn handle(call: Call, _request: DescribeAclsRequest) -> Flow {
     call.answer(&DescribeAclsResponse {
         error_code: ErrorCode::SecurityDisabled.code(),
-        error_message: Some("there is no authorizer: everyone may do everything".to_owned()),
+        error_message: Some("no authorizer is configured, so every client is allowed every operation".to_owned()),
         ..DescribeAclsResponse::default()
     })
 }

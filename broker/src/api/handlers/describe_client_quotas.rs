@@ -36,23 +36,23 @@ fn check(components: &[ComponentData]) -> Result<(), (ErrorCode, String)> {
     for component in components {
         let entity_type = component.entity_type.as_str();
         if entity_type.is_empty() {
-            return invalid("an entity's type is empty".to_owned());
+            return invalid("the entity type is empty".to_owned());
         }
         if !types.insert(entity_type) {
-            return invalid(format!("entity type {entity_type} is named twice"));
+            return invalid(format!("entity type {entity_type} is listed more than once"));
         }
         match (component.match_type, &component.r#match) {
             (EXACT, None) => return invalid("an exact match needs a name".to_owned()),
-            (DEFAULT | ANY, Some(_)) => return invalid("a name is given where none is meant".to_owned()),
+            (DEFAULT | ANY, Some(_)) => return invalid("a name is only allowed with an exact match".to_owned()),
             (EXACT | DEFAULT | ANY, _) => {}
-            (other, _) => return invalid(format!("match type {other} is not known")),
+            (other, _) => return invalid(format!("unknown match type {other}")),
         }
         if !ENTITY_TYPES.contains(&entity_type) {
-            return Err((ErrorCode::UnsupportedVersion, format!("entity type {entity_type} is not known")));
+            return Err((ErrorCode::UnsupportedVersion, format!("unknown entity type {entity_type}")));
         }
     }
     if types.contains(ADDRESS) && types.len() > 1 {
-        return invalid("an address goes with no other entity".to_owned());
+        return invalid("the ip entity type cannot be combined with other entity types".to_owned());
     }
     Ok(())
 }

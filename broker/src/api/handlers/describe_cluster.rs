@@ -18,8 +18,10 @@ pub(crate) fn handle(call: Call, request: DescribeClusterRequest) -> Flow {
     let broker = &call.broker;
     let error = match request.endpoint_type {
         BROKERS => None,
-        CONTROLLERS => Some((ErrorCode::MismatchedEndpointType, "this listener is a broker's".to_owned())),
-        other => Some((ErrorCode::UnsupportedEndpointType, format!("endpoint type {other} is not known"))),
+        CONTROLLERS => {
+            Some((ErrorCode::MismatchedEndpointType, "this is a broker endpoint, not a controller endpoint".to_owned()))
+        }
+        other => Some((ErrorCode::UnsupportedEndpointType, format!("unknown endpoint type {other}"))),
     };
     if let Some((code, message)) = error {
         let (error_code, error_message) = (code.code(), Some(message));

@@ -92,8 +92,8 @@ fn other(broker: &BrokerState, resource: &DescribeConfigsResource) -> Described 
         BROKER => check_node(broker, name).map(|()| BrokerSettings::of(broker).describe()),
         BROKER_LOGGER => broker_loggers::describe(broker, name),
         GROUP | CLIENT_METRICS if !name.is_empty() => Ok(Vec::new()),
-        GROUP | CLIENT_METRICS => Err((ErrorCode::InvalidRequest, "a name is needed".to_owned())),
-        other => Err((ErrorCode::InvalidRequest, format!("resource type {other} is not known"))),
+        GROUP | CLIENT_METRICS => Err((ErrorCode::InvalidRequest, "the resource name must not be empty".to_owned())),
+        other => Err((ErrorCode::InvalidRequest, format!("unknown resource type {other}"))),
     }
 }
 

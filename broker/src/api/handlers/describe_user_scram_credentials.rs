@@ -17,7 +17,7 @@ pub(crate) fn handle(call: Call, request: DescribeUserScramCredentialsRequest) -
     let result = |(user, times): (String, usize)| {
         let (code, message) = match times {
             1 => (ErrorCode::ResourceNotFound, "the user has no credentials"),
-            _ => (ErrorCode::DuplicateResource, "the user is named twice in the request"),
+            _ => (ErrorCode::DuplicateResource, "the user is listed more than once in the request"),
         };
         DescribeUserScramCredentialsResult {
             user,

@@ -17,7 +17,7 @@ const ELECTION_TYPES: [i8; 2] = [0, 1];
 pub(crate) fn handle(call: Call, request: ElectLeadersRequest) -> Flow {
     let topics = call.broker.topics.snapshot();
     let unknown = (!ELECTION_TYPES.contains(&request.election_type)).then(|| {
-        let message = format!("election type {} is not known", request.election_type);
+        let message = format!("unknown election type {}", request.election_type);
         (ErrorCode::InvalidRequest, message)
     });
     let result = |asked: &TopicPartitions| {
@@ -44,10 +44,10 @@ fn none_held(topic: &str) -> ReplicaElectionResult {
 /// Messages name neither topic nor partition: a long name would be told once for each of thousands of partitions.
 fn outcome(topics: &TopicsSnapshot, name: &str, index: i32) -> (ErrorCode, String) {
     match topics.by_name(name) {
-        None => (ErrorCode::UnknownTopicOrPartition, "there is no such topic".to_owned()),
+        None => (ErrorCode::UnknownTopicOrPartition, "the topic does not exist".to_owned()),
         Some(topic) if topic.partition(index).is_none() => {
-            (ErrorCode::UnknownTopicOrPartition, "there is no such partition".to_owned())
+            (ErrorCode::UnknownTopicOrPartition, "the partition does not exist".to_owned())
         }
-        Some(_) => (ErrorCode::ElectionNotNeeded, "the only replica leads".to_owned()),
+        Some(_) => (ErrorCode::ElectionNotNeeded, "the only replica is already the leader".to_owned()),
     }
 }

@@ -38,9 +38,9 @@ pub(crate) fn handle(call: Call, request: FindCoordinatorRequest) -> Flow {
 
 fn respond(call: &Call, request: &FindCoordinatorRequest, led: Result<(), ErrorCode>) -> FindCoordinatorResponse {
     let outcome = match request.key_type {
-        KEY_TYPE_GROUP | KEY_TYPE_TRANSACTION => {
-            led.map_err(|error| (error, "the coordinator's topic cannot be made; see the broker's log"))
-        }
+        KEY_TYPE_GROUP | KEY_TYPE_TRANSACTION => led.map_err(|error| {
+            (error, "the coordinator's internal topic cannot be created. See the broker's log for the cause")
+        }),
         _ => Err((ErrorCode::InvalidRequest, "this broker coordinates consumer groups and transactions only")),
     };
     let coordinator = |key: &String| coordinator(key, outcome, call.broker.config.node_id, &call.session.listener);

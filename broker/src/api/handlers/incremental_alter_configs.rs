@@ -58,7 +58,7 @@ fn change(config: &AlterableConfig) -> Result<(&str, ConfigChange), Refusal> {
         1 => ConfigChange::Delete,
         2 => ConfigChange::Append(value()?),
         3 => ConfigChange::Subtract(value()?),
-        other => return Err((ErrorCode::InvalidRequest, format!("operation {other} on {} is not known", config.name))),
+        other => return Err((ErrorCode::InvalidRequest, format!("unknown operation {other} for {}", config.name))),
     };
     Ok((&config.name, change))
 }

@@ -92,7 +92,7 @@ impl Asked {
 /// COORDINATOR_NOT_AVAILABLE when ids cannot be made durable.
 pub(super) fn fresh_producer_id(broker: &BrokerState) -> Result<i64, ErrorCode> {
     broker.catalogue.next_producer_id().map_err(|error| {
-        tracing::error!(%error, "cannot make producer ids durable");
+        tracing::error!(%error, "cannot write the allocated producer ids to disk");
         ErrorCode::CoordinatorNotAvailable
     })
 }

@@ -136,7 +136,7 @@ fn find(
         Ok(None) => Ok((at(-1), Some(-1))),
         Err(error) => {
             let (topic, index) = (partition.topic(), partition.index());
-            tracing::error!(%topic, partition = index, %error, "cannot look for a timestamp");
+            tracing::error!(%topic, partition = index, %error, "cannot look up an offset by timestamp");
             Err((&error).into())
         }
     }

@@ -50,7 +50,7 @@ pub(crate) fn handle(call: Call, request: MetadataRequest) -> Flow {
             match made {
                 // Another connection was quicker.
                 Ok(_) | Err(TopicRefusal::Change(TopicChangeError::Exists(_)) | TopicRefusal::Limit(_)) => {}
-                Err(error) => tracing::warn!(error = in_words(&error), "cannot make a topic on first use"),
+                Err(error) => tracing::warn!(error = in_words(&error), "cannot auto-create a topic"),
             }
         }
     })

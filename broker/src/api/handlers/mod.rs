@@ -70,7 +70,7 @@ pub(crate) async fn off_the_loop(work: impl FnOnce() + Send + 'static) {
     // Boxed, or the runtime's task is compiled once for every handler.
     let work: Box<dyn FnOnce() + Send> = Box::new(work);
     if tokio::task::spawn_blocking(work).await.is_err() {
-        tracing::error!("a request's work panicked; its connection is closed");
+        tracing::error!("a request handler panicked, so its connection is closed");
     }
 }
 

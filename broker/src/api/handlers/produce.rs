@@ -226,7 +226,7 @@ fn append(
         return refuse(if by_id { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition }, None);
     };
     if topic.is_internal() {
-        let message = "only the broker writes to this topic".to_owned();
+        let message = "clients cannot produce to an internal topic".to_owned();
         return refuse(ErrorCode::InvalidTopicException, Some(message));
     }
     let Some(partition) = topic.partition(index) else { return refuse(ErrorCode::UnknownTopicOrPartition, None) };
@@ -265,7 +265,7 @@ fn append(
         Err((code, message)) => {
             if code == ErrorCode::KafkaStorageError {
                 partition.note_refusal(&header);
-                tracing::warn!(topic = %topic.name, partition = index, error = message, "a batch was not appended");
+                tracing::warn!(topic = %topic.name, partition = index, error = message, "cannot append a batch");
             }
             refuse(code, Some(message))
         }

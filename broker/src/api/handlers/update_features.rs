@@ -16,7 +16,7 @@ const UPGRADE_TYPES: [i8; 3] = [1, 2, 3];
 /// Answers.
 pub(crate) fn handle(call: Call, request: UpdateFeaturesRequest) -> Flow {
     let (error_code, error_message, results) = match request.feature_updates.iter().find_map(|one| check(one).err()) {
-        Some((code, message)) => (code, Some(format!("nothing was updated: {message}")), Vec::new()),
+        Some((code, message)) => (code, Some(format!("no feature was updated: {message}")), Vec::new()),
         None => (ErrorCode::None, None, request.feature_updates.iter().map(unchanged).collect()),
     };
     call.answer(&UpdateFeaturesResponse { throttle_time_ms: 0, error_code: error_code.code(), error_message, results })
@@ -30,13 +30,13 @@ fn check(update: &FeatureUpdateKey) -> Result<(), (ErrorCode, String)> {
     let (name, level) = (&update.feature, update.max_version_level);
     let invalid = |message: String| Err((ErrorCode::InvalidUpdateVersion, message));
     if !UPGRADE_TYPES.contains(&update.upgrade_type) {
-        return invalid(format!("upgrade type {} of {name} is not known", update.upgrade_type));
+        return invalid(format!("unknown upgrade type {} for {name}", update.upgrade_type));
     }
     let Some(Feature { min, max, finalized, .. }) = FEATURES.iter().find(|feature| feature.name == name) else {
-        return if level == 0 { Ok(()) } else { invalid(format!("there is no feature {name}")) };
+        return if level == 0 { Ok(()) } else { invalid(format!("unknown feature {name}")) };
     };
     if !(*min..=*max).contains(&level) {
-        return invalid(format!("level {level} of {name} is not supported: it has {min} to {max}"));
+        return invalid(format!("level {level} of {name} is not supported: the supported levels are {min} to {max}"));
     }
     if level == *finalized {
         return Ok(());
@@ -44,8 +44,8 @@ fn check(update: &FeatureUpdateKey) -> Result<(), (ErrorCode, String)> {
     let may_be_lower = update.allow_downgrade || update.upgrade_type != UPGRADE_TYPES[0];
     if level < *finalized && !may_be_lower {
         return invalid(format!(
-            "level {level} of {name} is lower than {finalized}, and only an upgrade was asked for"
+            "level {level} of {name} is lower than {finalized}, and the request does not allow a downgrade"
         ));
     }
-    Err((ErrorCode::FeatureUpdateFailed, format!("level {finalized} of {name} is fixed in this broker")))
+    Err((ErrorCode::FeatureUpdateFailed, format!("{name} is fixed at level {finalized} in this broker")))
 }

@@ -31,7 +31,7 @@ const RESERVED_BYTES_MAX: usize = 256 * 1024;
 #[derive(Debug, Error, PartialEq, Eq)]
 pub(crate) enum FrameError {
     /// A length below zero or above `socket.request.max.bytes`.
-    #[error("frame length {length} is outside 0..={max}{}", looks_like(*.prefix))]
+    #[error("frame length {length} is outside the range from 0 to {max}{}", looks_like(*.prefix))]
     Length {
         /// The length claimed.
         length: i32,
@@ -45,9 +45,9 @@ pub(crate) enum FrameError {
 /// What other protocols' first bytes are.
 fn looks_like(prefix: [u8; 4]) -> &'static str {
     match &prefix {
-        [0x16, 0x03, ..] => ": this looks like TLS; the listener speaks plain text",
+        [0x16, 0x03, ..] => ": this looks like TLS, but the listener is plaintext",
         b"GET " | b"POST" | b"PUT " | b"HEAD" | b"OPTI" | b"DELE" | b"CONN" | b"PATC" | b"TRAC" | b"PRI " => {
-            ": this looks like HTTP; the listener speaks Kafka's protocol"
+            ": this looks like HTTP, but the listener uses the Kafka protocol"
         }
         b"SSH-" => ": this looks like SSH",
         _ => "",

@@ -78,7 +78,7 @@ fn advertised(config: &ListenerConfig, bound: SocketAddr) -> (String, u16) {
     tracing::warn!(
         listener = config.name,
         advertised = host,
-        "no client can connect to every address, so they are told this machine's name; say NAME://{}=HOST to tell them another",
+        "the listener is bound to all interfaces, so it advertises this machine's host name. To advertise another host, use NAME://{}=HOST",
         config.bind
     );
     (host, port)

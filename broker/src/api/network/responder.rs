@@ -124,7 +124,7 @@ impl Responder {
         match parts {
             Ok(parts) => self.complete(parts),
             Err(error) => {
-                tracing::error!(api, version = self.version, %error, "cannot encode an answer; closing the connection");
+                tracing::error!(api, version = self.version, %error, "cannot encode a response; closing the connection");
                 self.queue.close();
             }
         }

@@ -271,7 +271,7 @@ impl ResponseQueue {
 
     fn send_file(&self, slice: &LogSlice) -> io::Result<usize> {
         let Some(file) = slice.file.descriptor() else {
-            return Err(io::Error::other("this file cannot be sent from"));
+            return Err(io::Error::other("the file has no descriptor to send from"));
         };
         let length = slice.length.min(FILE_BYTES_MAX);
         self.stream.try_io(Interest::WRITABLE, || {

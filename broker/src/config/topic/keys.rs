@@ -149,8 +149,8 @@ pub(crate) const TOPIC_CONFIG_KEYS: &[TopicConfigKey] = &[
         name: "cleanup.policy",
         kind: ConfigKind::List,
         broker_keys: &["log.cleanup.policy"],
-        documentation: "delete old segments, compact by key, or both; empty keeps everything",
-        expected: "a list of delete and compact",
+        documentation: "whether old segments are deleted (delete), compacted by key (compact) or both; an empty list keeps everything",
+        expected: "a comma-separated list of delete and compact",
         take: |values, text| {
             let (policy, written) = text::cleanup_policy(text)?;
             values.cleanup_policy = policy;
@@ -161,22 +161,22 @@ pub(crate) const TOPIC_CONFIG_KEYS: &[TopicConfigKey] = &[
     value!(
         Int "compression.gzip.level", gzip_level, text::gzip_level, |level: i32| level.to_string(),
         "a whole number from 1 to 9, or -1", ["compression.gzip.level"],
-        "level for compression.type=gzip; -1 for gzip's own default"
+        "the compression level for compression.type=gzip; -1 for gzip's default"
     ),
     number!(
         Int "compression.lz4.level", lz4_level: i32, 1..=17, ["compression.lz4.level"],
-        "level for compression.type=lz4"
+        "the compression level for compression.type=lz4"
     ),
     value!(
         Text "compression.type", compression, text::compression, text::show_compression,
         "producer, uncompressed, gzip, snappy, lz4 or zstd", ["compression.type"],
-        "codec batches are kept in; producer keeps each in its own, any other has batches recompressed"
+        "the codec of stored batches; producer keeps the producer's codec, and any other value recompresses batches"
     ),
     TopicConfigKey {
         expected: "a whole number from -131072 to 22",
         ..number!(
             Int "compression.zstd.level", zstd_level: i32, -131_072..=22, ["compression.zstd.level"],
-            "level for compression.type=zstd"
+            "the compression level for compression.type=zstd"
         )
     },
     number!(
@@ -185,132 +185,132 @@ pub(crate) const TOPIC_CONFIG_KEYS: &[TopicConfigKey] = &[
     ),
     kept!(
         Boolean "errors.deadletterqueue.group.enable" = "false", any_boolean, "true or false",
-        "for share groups, which this broker does not have; kept only"
+        "no effect: share groups are not supported"
     ),
     number!(
         Long "file.delete.delay.ms", file_delete_delay_ms: i64, 0.., ["log.segment.delete.delay.ms"],
-        "how long a deleted segment's files stay"
+        "how long the files of a deleted segment stay on disk"
     ),
     number!(
         Long "flush.messages", flush_messages: i64, 1.., ["log.flush.interval.messages"],
-        "records after which a sync is due; acknowledged records are synced anyway unless log.durability=async"
+        "the number of records after which a log is synced; acknowledged records are always synced unless log.durability=async"
     ),
     number!(
         Long "flush.ms", flush_ms: i64, 0.., ["log.flush.interval.ms"],
-        "time after which a sync is due; acknowledged records are synced anyway unless log.durability=async"
+        "the time after which a log is synced; acknowledged records are always synced unless log.durability=async"
     ),
     kept!(
         List "follower.replication.throttled.replicas" = "", text::throttled_replicas,
-        "partition:broker pairs with commas between them, or *", "for replication, of which there is none; kept only"
+        "comma-separated partition:broker pairs, or *", "no effect: replication is not supported"
     ),
     number!(
         Int "index.interval.bytes", index_interval_bytes: u32, 0.., ["log.index.interval.bytes"],
-        "bytes of batches between index entries"
+        "the number of log bytes between offset index entries"
     ),
     kept!(
         List "leader.replication.throttled.replicas" = "", text::throttled_replicas,
-        "partition:broker pairs with commas between them, or *", "for replication, of which there is none; kept only"
+        "comma-separated partition:broker pairs, or *", "no effect: replication is not supported"
     ),
     kept!(
         Long "local.retention.bytes" = "-2", from_minus_2, "a whole number of at least -2",
-        "for tiered storage, of which there is none; kept only"
+        "no effect: tiered storage is not supported"
     ),
     kept!(
         Long "local.retention.ms" = "-2", from_minus_2, "a whole number of at least -2",
-        "for tiered storage, of which there is none; kept only"
+        "no effect: tiered storage is not supported"
     ),
     number!(
         Long "max.compaction.lag.ms", max_compaction_lag_ms: i64, 1.., ["log.cleaner.max.compaction.lag.ms"],
-        "how long a record may stay uncompacted"
+        "the maximum time that a record stays ineligible for compaction"
     ),
     TopicConfigKey {
         expected: "a whole number from 1 to 2147483639",
         ..number!(
             Int "max.decompressed.message.bytes", decompressed_bytes_max: usize, 1..=2_147_483_639,
-            ["max.decompressed.message.bytes"], "the largest batch once it is decompressed"
+            ["max.decompressed.message.bytes"], "the maximum size in bytes of a record batch after decompression"
         )
     },
-    number!(Int "max.message.bytes", batch_bytes_max: usize, 0.., ["message.max.bytes"], "the largest batch"),
+    number!(Int "max.message.bytes", batch_bytes_max: usize, 0.., ["message.max.bytes"], "the maximum size in bytes of a record batch"),
     number!(
         Long "message.timestamp.after.max.ms", timestamp_after_ms_max: i64, 0..,
-        ["log.message.timestamp.after.max.ms"], "how far a timestamp may be ahead of the broker's clock"
+        ["log.message.timestamp.after.max.ms"], "how much later than the broker's clock a record's timestamp may be"
     ),
     number!(
         Long "message.timestamp.before.max.ms", timestamp_before_ms_max: i64, 0..,
-        ["log.message.timestamp.before.max.ms"], "how far a timestamp may be behind the broker's clock"
+        ["log.message.timestamp.before.max.ms"], "how much earlier than the broker's clock a record's timestamp may be"
     ),
     value!(
         Text "message.timestamp.type", timestamp_type, text::timestamp_type, text::show_timestamp_type,
         "CreateTime or LogAppendTime", ["log.message.timestamp.type"],
-        "who sets timestamps: the producer, or the broker as it appends"
+        "the source of record timestamps: the producer (CreateTime) or the broker (LogAppendTime)"
     ),
     value!(
         Double "min.cleanable.dirty.ratio", min_cleanable_dirty_ratio, text::fraction, text::show_fraction,
-        "a number from 0 to 1", ["log.cleaner.min.cleanable.ratio"], "share of uncompacted bytes that starts a compaction"
+        "a number from 0 to 1", ["log.cleaner.min.cleanable.ratio"], "the ratio of uncompacted bytes at which a log is compacted"
     ),
     number!(
         Long "min.compaction.lag.ms", min_compaction_lag_ms: i64, 0.., ["log.cleaner.min.compaction.lag.ms"],
-        "how long a record stays uncompacted at least"
+        "the minimum time that a record stays uncompacted"
     ),
     number!(
         Int "min.insync.replicas", min_insync_replicas: i32, 1.., ["min.insync.replicas"],
-        "replicas that must have a record; this broker is the one there is"
+        "the number of replicas that must acknowledge a write; this broker is the only replica"
     ),
     value!(
         Boolean "preallocate", preallocate, text::boolean, |wanted: bool| wanted.to_string(), "true or false",
-        ["log.preallocate"], "make segment files at full size; files are grown ahead anyway"
+        ["log.preallocate"], "whether segment files are created at full size; the broker always allocates space ahead of writes"
     ),
     kept!(
         Long "remote.copy.lag.bytes" = "-1", from_minus_1, "a whole number of at least -1",
-        "for tiered storage, of which there is none; kept only"
+        "no effect: tiered storage is not supported"
     ),
     kept!(
         Long "remote.copy.lag.ms" = "0", from_minus_1, "a whole number of at least -1",
-        "for tiered storage, of which there is none; kept only"
+        "no effect: tiered storage is not supported"
     ),
     kept!(
         Boolean "remote.log.copy.disable" = "false", any_boolean, "true or false",
-        "for tiered storage, of which there is none; kept only"
+        "no effect: tiered storage is not supported"
     ),
     kept!(
         Boolean "remote.log.delete.on.disable" = "false", any_boolean, "true or false",
-        "for tiered storage, of which there is none; kept only"
+        "no effect: tiered storage is not supported"
     ),
     kept!(
-        Boolean "remote.storage.enable" = "false", never, "false, for there is no tiered storage",
-        "keep old segments elsewhere; only false is taken"
+        Boolean "remote.storage.enable" = "false", never, "false, because tiered storage is not supported",
+        "whether tiered storage is enabled; only false is accepted"
     ),
     TopicConfigKey {
-        expected: "a whole number; below 0 for all",
+        expected: "a whole number; a negative value means no limit",
         ..number!(
             Long "retention.bytes", retention_bytes: i64, -9_223_372_036_854_775_808.., ["log.retention.bytes"],
-            "bytes a partition keeps; -1 for all"
+            "the size in bytes above which a partition's old segments are deleted; -1 for no limit"
         )
     },
     number!(
         Long "retention.ms", retention_ms: i64, -1..,
         ["log.retention.ms", "log.retention.minutes", "log.retention.hours"],
-        "time a partition keeps records; -1 for ever"
+        "the retention time in milliseconds; -1 for no limit"
     ),
     number!(
-        Int "segment.bytes", segment_bytes: u64, 14.., ["log.segment.bytes"], "size at which a segment is closed"
+        Int "segment.bytes", segment_bytes: u64, 14.., ["log.segment.bytes"], "the size in bytes at which a new segment is rolled"
     ),
     number!(
         Int "segment.index.bytes", segment_index_bytes: u32, 4.., ["log.index.size.max.bytes"],
-        "size of an index at which its segment is closed"
+        "the index size in bytes at which a new segment is rolled"
     ),
     number!(
         Long "segment.jitter.ms", segment_jitter_ms: i64, 0.., ["log.roll.jitter.ms", "log.roll.jitter.hours"],
-        "spread of segment.ms, so that not all segments are closed at once"
+        "the maximum jitter subtracted from segment.ms, so that segments do not all roll at once"
     ),
     number!(
         Long "segment.ms", segment_ms: i64, 1.., ["log.roll.ms", "log.roll.hours"],
-        "age at which a segment is closed"
+        "the age in milliseconds at which a new segment is rolled"
     ),
     value!(
         Boolean "unclean.leader.election.enable", unclean_leader_election, text::boolean,
         |wanted: bool| wanted.to_string(), "true or false", ["unclean.leader.election.enable"],
-        "let a replica that is behind lead; there is one replica"
+        "whether an out-of-sync replica may become the leader; this broker is the only replica"
     ),
 ];
 

@@ -37,7 +37,7 @@ pub(crate) enum TopicConfigError {
         expected: &'static str,
     },
     /// Two settings that exclude each other.
-    #[error("min.compaction.lag.ms={min} is over max.compaction.lag.ms={max}")]
+    #[error("min.compaction.lag.ms={min} must not exceed max.compaction.lag.ms={max}")]
     CompactionLags {
         /// The smaller bound.
         min: i64,
@@ -45,7 +45,7 @@ pub(crate) enum TopicConfigError {
         max: i64,
     },
     /// A change that only lists can have.
-    #[error("{0} is no list: it is set or deleted, nothing is appended to it or subtracted from it")]
+    #[error("{0} is not a list, so it can be set or deleted but not appended to or subtracted from")]
     NoList(&'static str),
 }
 

@@ -25,7 +25,7 @@ enum WriteError {
     #[error("cannot build a batch")]
     Batch(#[from] RecordsError),
     /// The partition did not take it.
-    #[error("cannot append")]
+    #[error("cannot append to the log")]
     Append(#[from] AppendError),
 }
 
@@ -103,7 +103,7 @@ impl<S: Shard> Hosted<S> {
                     if let Err(error) = written {
                         let (topic, partition) = (self.partition.topic(), self.partition.index());
                         let source = std::error::Error::source(&error).map(ToString::to_string);
-                        tracing::error!(%topic, partition, %error, source, "what is in this partition is read again");
+                        tracing::error!(%topic, partition, %error, source, "cannot write to a coordinator partition; reloading its state from the log");
                     }
                     self.finish(outbox);
                     self.load_when_settled();

@@ -26,7 +26,7 @@ enum LoadError {
     #[error("cannot read a segment")]
     Segment(#[from] std::io::Error),
     /// A batch is damaged.
-    #[error("a batch is damaged")]
+    #[error("a batch is corrupt")]
     Batch(#[from] RecordsError),
 }
 
@@ -77,7 +77,7 @@ impl<S: Shard> Hosted<S> {
                     let (topic, partition) = (self.partition.topic(), self.partition.index());
                     tracing::error!(
                         %topic, partition,
-                        "this partition takes no more records: what it holds is not served; look at the disk, then restart the broker"
+                        "a coordinator partition no longer accepts writes, so its groups or transactions are unavailable. Check the disk, then restart the broker"
                     );
                     state.phase = Phase::Unreadable;
                     return;
@@ -94,7 +94,7 @@ impl<S: Shard> Hosted<S> {
                     let source = std::error::Error::source(&error).map(ToString::to_string);
                     tracing::error!(
                         %topic, partition, %error, source,
-                        "cannot read this partition: what it holds is not served; look at the disk, then restart the broker"
+                        "cannot read a coordinator partition, so its groups or transactions are unavailable. Check the disk, then restart the broker"
                     );
                     state.phase = Phase::Unreadable;
                     return;
@@ -154,7 +154,7 @@ fn apply<S: Shard>(
     for record in records {
         if let Err(reason) = core.replay(header, &record, now) {
             let (topic, partition) = (partition.topic(), partition.index());
-            tracing::warn!(%topic, partition, offset = record.offset, reason, "a record is passed over");
+            tracing::warn!(%topic, partition, offset = record.offset, reason, "skipping a coordinator record that cannot be loaded");
         }
     }
     Ok(())

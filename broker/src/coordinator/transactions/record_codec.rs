@@ -59,13 +59,13 @@ pub(crate) struct TransactionRecord {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum CodecError {
     /// Its bytes do not follow the format.
-    #[error("it does not follow its format: {0}")]
+    #[error("the record is malformed: {0}")]
     Decode(#[from] DecodeError),
     /// Its key is of another kind.
-    #[error("this broker does not know records of kind {0}")]
+    #[error("unknown record type {0}")]
     Kind(i16),
     /// Its state has no name.
-    #[error("this broker does not know transaction state {0}")]
+    #[error("unknown transaction state {0}")]
     State(i8),
 }
 

@@ -112,7 +112,7 @@ impl TransactionShard {
             } else {
                 tracing::info!(
                     %transactional_id, producer_id = transaction.producer_id, timeout_ms = transaction.timeout_ms,
-                    "a transaction is aborted: it was open for longer than its timeout"
+                    "aborting a transaction that exceeded its timeout"
                 );
                 self.fence(&transactional_id, now, actions);
             }

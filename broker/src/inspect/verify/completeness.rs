@@ -63,7 +63,12 @@ pub(super) fn verify(
         let name = file_name(folder);
         let Some((topic, index)) = partition_of(&name) else { continue };
         if count(topic).is_none_or(|count| count.is_some_and(|count| index >= count)) {
-            damage(folder, "the catalogue does not list this partition, so a broker sets it aside", RESTORE, report);
+            damage(
+                folder,
+                "the catalogue does not list this partition, so a broker moves it aside at startup",
+                RESTORE,
+                report,
+            );
         }
     }
     Ok(())
@@ -81,7 +86,12 @@ fn check_meta(directory: &Path, is_needed: bool, report: &mut Report) -> Result<
     };
     let meta = String::from_utf8_lossy(&bytes);
     if unknown_format(&meta).is_some() {
-        damage(&path, "the directory's format is newer than this program's", "use a newer pillion", report);
+        damage(
+            &path,
+            "the directory's format is newer than this version of pillion supports",
+            "use a newer pillion",
+            report,
+        );
     } else if let Some(what) = meta_damage(&meta) {
         damage(&path, what, NEW_ID, report);
         return Ok(Some(false));

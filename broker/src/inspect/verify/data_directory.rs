@@ -121,8 +121,9 @@ fn topic_id(partition: &Path, ids: &mut HashMap<String, uuid::Uuid>, report: &mu
     let (Some(id), Some((topic, _))) = (id, topic_partition(&file_name(partition))) else { return };
     if *ids.entry(topic).or_insert(id) != id {
         let mut findings = Findings::of(&path);
-        let advice = "it may be left from a topic of that name that was deleted: set the directory aside";
-        findings.damage(None, "the topic's other partitions have another topic id", advice);
+        let advice =
+            "it may be left over from a deleted topic of the same name; move the directory out of the data directory";
+        findings.damage(None, "the topic's other partitions have a different topic id", advice);
         report.add(findings);
     }
 }

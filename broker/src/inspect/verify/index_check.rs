@@ -22,14 +22,23 @@ impl OffsetIndexCheck {
         while let Some(entry) = self.entries.next_if(|entry| entry.position <= batch.position) {
             let OffsetEntry { at, offset, position } = entry;
             if position < batch.position {
-                self.findings.repairable(at, format!("offset {offset}: no batch begins at {position}"), REBUILT);
+                self.findings.repairable(
+                    at,
+                    format!("the entry for offset {offset} points to byte {position}, where no batch begins"),
+                    REBUILT,
+                );
             } else if self.before.is_some_and(|before| before >= offset) || offset < batch.base_offset {
                 let (first, last) = (batch.base_offset, batch.last_offset);
-                let what = format!("offset {offset}: the batch at {position} has offsets {first} to {last}");
+                let what = format!(
+                    "the entry for offset {offset} points to the batch at byte {position}, which has offsets {first} to {last}"
+                );
                 self.findings.repairable(at, what, REBUILT);
             } else if offset != batch.last_offset {
-                let what = format!("offset {offset}: the batch at {position} ends with offset {}", batch.last_offset);
-                self.findings.note(at, what, "nothing: a search finds its records all the same");
+                let what = format!(
+                    "the entry for offset {offset} points to the batch at byte {position}, which ends with offset {}",
+                    batch.last_offset
+                );
+                self.findings.note(at, what, "no action needed: lookups still find the records");
             }
         }
         self.before = Some(batch.last_offset);
@@ -43,7 +52,11 @@ impl OffsetIndexCheck {
     /// The segment has ended.
     pub(super) fn finish(mut self) -> Findings {
         for OffsetEntry { at, offset, position } in self.entries {
-            self.findings.repairable(at, format!("offset {offset}: the log ends before {position}"), REBUILT);
+            self.findings.repairable(
+                at,
+                format!("the entry for offset {offset} points to byte {position}, but the log ends before it"),
+                REBUILT,
+            );
         }
         self.findings
     }
@@ -69,10 +82,16 @@ impl TimeIndexCheck {
             let TimeEntry { at, timestamp, offset } = entry;
             self.last_timestamp = timestamp;
             if self.before > timestamp {
-                let what = format!("timestamp {timestamp} of offset {offset}: {} stands before it", self.before);
+                let what = format!(
+                    "the entry for offset {offset} has timestamp {timestamp}, but an earlier batch has the higher timestamp {}",
+                    self.before
+                );
                 self.findings.repairable(at, what, REBUILT);
             } else if offset >= batch.base_offset && batch.max_timestamp != timestamp {
-                let what = format!("timestamp {timestamp} of offset {offset}: its batch has {}", batch.max_timestamp);
+                let what = format!(
+                    "the entry for offset {offset} has timestamp {timestamp}, but its batch has {}",
+                    batch.max_timestamp
+                );
                 self.findings.repairable(at, what, REBUILT);
             }
         }
@@ -83,11 +102,15 @@ impl TimeIndexCheck {
     pub(super) fn finish(mut self, is_closed: bool) -> Findings {
         for TimeEntry { at, timestamp, offset } in self.entries {
             self.last_timestamp = timestamp;
-            let what = format!("timestamp {timestamp} of offset {offset}: the log ends before it");
+            let what =
+                format!("the entry for offset {offset} has timestamp {timestamp}, but the log ends before that offset");
             self.findings.repairable(at, what, REBUILT);
         }
         if is_closed && self.last_timestamp < self.before {
-            let what = format!("it ends with timestamp {}, its segment has {}", self.last_timestamp, self.before);
+            let what = format!(
+                "the index ends with timestamp {}, but the segment's highest timestamp is {}",
+                self.last_timestamp, self.before
+            );
             self.findings.repairable(None, what, REBUILT);
         }
         self.findings

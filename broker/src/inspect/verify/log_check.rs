@@ -14,11 +14,12 @@ use super::transactions::OpenTransactions;
 use crate::storage::in_words;
 use crate::storage::log::format::leader_epoch_checkpoint;
 
-pub(super) const RESTORE: &str = "set the partition's files aside and restore them from a backup or a replica";
-const CUT: &str = "nothing: the next start cuts the log here; nothing behind it was ever confirmed as durable";
-const FELL: &str = "nothing: Kafka had the log again, and counts epochs from where it had stopped";
-const UNSAVED: &str = "nothing: the broker's next checkpoint, or its next start, writes it down";
-const LIVE: &str = "nothing while the broker runs: its next clean stop cuts them";
+pub(super) const RESTORE: &str = "move the partition's files aside and restore them from a backup or a replica";
+const CUT: &str =
+    "no action needed: the broker truncates the log here at startup; nothing after this point was confirmed as durable";
+const FELL: &str = "no action needed: Apache Kafka took the log back and resumed from its own last leader epoch";
+const UNSAVED: &str = "no action needed: the broker records it at its next checkpoint or startup";
+const LIVE: &str = "no action needed while the broker runs: the next clean shutdown removes them";
 
 /// A log, as far as it has been read.
 pub(super) struct LogCheck {
@@ -74,7 +75,7 @@ impl LogCheck {
         report.segments += 1;
         report.bytes += files.segment.length();
         if let Some(next) = self.next_offset.filter(|next| *next > base_offset) {
-            let what = format!("it begins at offset {base_offset}, the segment before ends at {next}");
+            let what = format!("the segment begins at offset {base_offset}, but the previous segment ends at {next}");
             files.findings.damage(0, what, RESTORE);
         }
         // A segment begins with its base offset, and the log goes on without a gap.
@@ -86,7 +87,7 @@ impl LogCheck {
                 Piece::Batch(batch) if batch.checksum_valid => self.batch(base_offset, &batch, &mut files, report)?,
                 Piece::Batch(batch) => self.bad_checksum(&batch, &mut files),
                 Piece::Zeroes { position, bytes } => {
-                    files.findings.note(position, format!("{bytes} zeroes behind the last batch"), LIVE);
+                    files.findings.note(position, format!("{bytes} zero bytes after the last batch"), LIVE);
                 }
                 Piece::Unreadable { position, bytes, why } => self.unreadable(position, bytes, &why, &mut files),
             }
@@ -113,12 +114,13 @@ impl LogCheck {
             Ok(markers) => self.transactions.batch(batch, &markers, &mut files.transaction_index),
             Err(error @ InspectError::Io { .. }) => return Err(error),
             Err(error @ InspectError::BatchTooLarge { .. }) => {
-                let advice = "consume it with a client that has the memory, to see whether it can be read";
+                let advice = "consume it with a client that has enough memory, to check that it is readable";
                 files.findings.note(batch.position, in_words(&error), advice);
                 self.transactions.batch(batch, &[], &mut files.transaction_index);
             }
             Err(error) => {
-                let advice = "its producer sent it so; consumers fail on it: let them go on behind it";
+                let advice =
+                    "the producer sent the batch like this, and consumers fail on it; move their offsets past it";
                 files.findings.damage(batch.position, in_words(&error), advice);
             }
         }
@@ -132,20 +134,22 @@ impl LogCheck {
         let Batch { position, base_offset: first, last_offset: last, count, .. } = *batch;
         let offsets = last.saturating_sub(first).saturating_add(1);
         if first < base_offset || last < first || last - base_offset.min(last) > i64::from(i32::MAX) {
-            let what = format!("a batch with offsets {first} to {last} in a segment from {base_offset}");
+            let what = format!(
+                "the batch with offsets {first} to {last} does not belong in a segment with base offset {base_offset}"
+            );
             files.findings.damage(position, what, RESTORE);
         }
         if count < 0 || i64::from(count) > offsets {
-            let what = format!("a batch of {count} records with offsets {first} to {last}");
+            let what = format!("the batch's record count {count} does not fit its offsets {first} to {last}");
             files.findings.damage(position, what, RESTORE);
         }
         self.is_compacted |= (0..offsets).contains(&count.into());
         let Some(expected) = self.next_offset else { return };
         if first < expected {
-            let what = format!("offset {first} where {expected} or a later one belongs");
+            let what = format!("the batch begins at offset {first}, but {expected} or higher was expected");
             files.findings.damage(position, what, RESTORE);
         } else if first > expected {
-            let what = format!("offsets {expected} to {} are missing, and nothing shows a compaction", first - 1);
+            let what = format!("offsets {expected} to {} are missing, and there is no sign of compaction", first - 1);
             files.gaps.damage(position, what, RESTORE);
         }
     }
@@ -154,7 +158,7 @@ impl LogCheck {
     fn check_epoch(&mut self, batch: &Batch, files: &mut SegmentFiles) {
         let Batch { position, base_offset, leader_epoch: epoch, .. } = *batch;
         if epoch < self.last_epoch {
-            let what = format!("leader epoch {epoch} behind {}", self.last_epoch);
+            let what = format!("leader epoch {epoch} follows the higher epoch {}", self.last_epoch);
             if self.epochs.iter().any(|(begun, start)| *begun == epoch && *start >= base_offset) {
                 files.findings.note(position, what, FELL);
                 (self.last_epoch, self.unless_epochs_fall) = (epoch, Vec::new());
@@ -170,12 +174,14 @@ impl LogCheck {
             if epoch > *expected && self.may_be_unsaved(base_offset, *expected) {
                 if is_new {
                     let what =
-                        format!("leader epoch {epoch} begins at offset {base_offset}, not in the checkpoint yet");
+                        format!("leader epoch {epoch} begins at offset {base_offset} and is not in the checkpoint yet");
                     files.findings.note(position, what, UNSAVED);
                 }
                 return;
             }
-            let what = format!("leader epoch {epoch} at offset {base_offset}, the checkpoint says {expected}");
+            let what = format!(
+                "the batch at offset {base_offset} has leader epoch {epoch}, but the checkpoint has {expected}"
+            );
             let findings = if epoch > *expected { &mut files.epochs } else { &mut files.findings };
             findings.damage(position, what, RESTORE);
         }
@@ -191,14 +197,15 @@ impl LogCheck {
     fn bad_checksum(&mut self, batch: &Batch, files: &mut SegmentFiles) {
         let at_end = batch.position + batch.size == files.segment.length();
         let (first, last) = (batch.base_offset, batch.last_offset);
-        let what = format!("the batch with offsets {first} to {last} has not the checksum {:08x}", batch.checksum);
+        let what =
+            format!("the batch with offsets {first} to {last} does not match its checksum {:08x}", batch.checksum);
         self.not_a_batch(batch.position, at_end, what, files);
         files.offset_index.skip_to(batch.position + batch.size);
     }
 
     fn unreadable(&mut self, position: u64, bytes: u64, why: &str, files: &mut SegmentFiles) {
         let at_end = position + bytes == files.segment.length();
-        self.not_a_batch(position, at_end, format!("{bytes} bytes are no batch: {why}"), files);
+        self.not_a_batch(position, at_end, format!("{bytes} bytes are not a valid batch: {why}"), files);
         files.offset_index.skip_to(position + bytes);
     }
 
@@ -218,7 +225,11 @@ impl LogCheck {
 
     fn close(&mut self, mut files: SegmentFiles, report: &mut Report) {
         if files.has_batches && !(files.has_offset_index && files.has_time_index) {
-            files.findings.note(None, "there is no offset index or no time index of it", "nothing: a start makes them");
+            files.findings.note(
+                None,
+                "the segment's offset index or time index is missing",
+                "no action needed: the broker rebuilds them at startup",
+            );
         }
         report.add(files.findings);
         report.add(files.offset_index.finish());
@@ -253,17 +264,21 @@ impl LogCheck {
         if let Some(point) = recovery_point
             && (end < point || was_stopped_cleanly && end != point)
         {
-            findings.damage(None, format!("the log ends at offset {end}, it was synced up to {point}"), RESTORE);
+            findings.damage(None, format!("the log ends at offset {end}, but it was synced up to {point}"), RESTORE);
         }
         if let Some(high_watermark) = high_watermark.filter(|offset| *offset > end) {
             findings.damage(
                 None,
-                format!("the log ends at offset {end}, the high watermark was {high_watermark}"),
+                format!("the log ends at offset {end}, but the high watermark was {high_watermark}"),
                 RESTORE,
             );
         }
         if let Some(log_start) = log_start.filter(|offset| *offset > end) {
-            findings.repairable(None, format!("the log ends at offset {end}, its start is {log_start}"), REBUILT);
+            findings.repairable(
+                None,
+                format!("the log ends at offset {end}, before its log start offset {log_start}"),
+                REBUILT,
+            );
         }
     }
 }
@@ -279,7 +294,7 @@ fn check_records(batch: &Batch, files: &mut SegmentFiles, report: &mut Report) -
         report.records += 1;
         if record.offset < least || record.offset > batch.last_offset {
             let what = format!(
-                "a record with offset {} in the batch with offsets {} to {}",
+                "the record with offset {} is out of order or outside its batch, which has offsets {} to {}",
                 record.offset, batch.base_offset, batch.last_offset
             );
             findings.damage(batch.position, what, RESTORE);

@@ -59,20 +59,26 @@ fn beside(file: SegmentFile, path: &Path, segments: &BTreeSet<i64>, report: &mut
     match file.suffix {
         Suffix::None if file.kind == Kind::Snapshot => snapshot(file.base_offset, path, &mut findings)?,
         Suffix::None if !segments.contains(&file.base_offset) => {
-            findings.note(None, "an index without its segment", "delete it while the broker is stopped, or leave it");
+            findings.note(None, "the index has no segment", "delete it while the broker is stopped, or leave it");
         }
         Suffix::None => {}
-        Suffix::Deleted => findings.note(None, "no longer the log's", "nothing: the broker deletes it"),
+        Suffix::Deleted => {
+            findings.note(None, "the file is marked for deletion", "no action needed: the broker deletes it")
+        }
         Suffix::Cleaned | Suffix::Swap => {
             findings.note(
                 None,
-                "a compaction that has not ended",
-                "nothing: the broker's start ends it or takes it back",
+                "the file belongs to an unfinished compaction",
+                "no action needed: the broker completes the compaction or rolls it back at startup",
             );
         }
         Suffix::Quarantined => {
             let advice = "restore the partition from a backup or a replica, or delete the file to accept the loss";
-            findings.damage(None, "set aside by a start because it was damaged; its records are not served", advice);
+            findings.damage(
+                None,
+                "the file was quarantined at startup because it was damaged; its records are not served",
+                advice,
+            );
         }
     }
     report.add(findings);
@@ -96,7 +102,10 @@ fn snapshot(offset: i64, path: &Path, findings: &mut Findings) -> Result<(), Ins
             for entry in entries {
                 let known = entry.last_offset.max(entry.current_transaction_first_offset);
                 if known >= offset {
-                    let what = format!("producer {} has offset {known} in it", entry.producer_id);
+                    let what = format!(
+                        "the snapshot has offset {known} for producer {}, which is not before the snapshot's own offset",
+                        entry.producer_id
+                    );
                     findings.repairable(None, what, REBUILT);
                 }
             }

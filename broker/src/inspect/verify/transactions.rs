@@ -47,7 +47,7 @@ impl TransactionIndexCheck {
     }
 
     fn lacks_marker(&mut self, at: u64, entry: &AbortedTransaction) {
-        let what = format!("producer {} has no marker at offset {} that aborts", entry.producer_id, entry.last_offset);
+        let what = format!("producer {} has no abort marker at offset {}", entry.producer_id, entry.last_offset);
         self.unless_compacted.repairable(at, what, RECOVERED);
     }
 
@@ -85,11 +85,11 @@ impl OpenTransactions {
             match (opened, entry) {
                 (Some(first), None) => index.unless_compacted.repairable(
                     None,
-                    format!("{}, aborted at {}, is not in it", transaction(first), record.offset),
+                    format!("{}, aborted at offset {}, is missing from the index", transaction(first), record.offset),
                     RECOVERED,
                 ),
                 (Some(first), Some((said, at))) if said > first || (said < first && said >= log_begins) => {
-                    let what = format!("{} is said to begin at {said}", transaction(first));
+                    let what = format!("{} begins at offset {said} according to the index", transaction(first));
                     index.unless_compacted.repairable(at, what, RECOVERED);
                 }
                 _ => {}

@@ -261,7 +261,7 @@ impl State {
         if let Err(error) = self.log.sync() {
             self.offline = true;
             if let Err(error) = self.log.mark_sync_failed(durable_end) {
-                tracing::error!(%error, "cannot note down up to where the catalogue is durable");
+                tracing::error!(%error, "cannot record the catalogue's last durable offset");
             }
             return Err(error.into());
         }

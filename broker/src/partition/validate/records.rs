@@ -39,7 +39,7 @@ impl Allowance<'_> {
     fn too_large(self) -> Rejection {
         let (capacity, key) = (self.pool.capacity(), MemoryBudget::KEY);
         let message = format!(
-            "the batch's compression needs more than the {capacity} bytes of memory available for it; send smaller \
+            "the batch's compression needs more than the {capacity} bytes of memory available for it. Send smaller \
              batches, use another codec, or raise {key}"
         );
         self.refuse(ErrorCode::MessageTooLarge, message)
@@ -87,7 +87,7 @@ pub(super) fn look_inside(
             Err(error) => return Err(allowance.rejection(&error)),
         };
         if checks_offsets && record.offset != i64::from(index) {
-            let message = format!("record {index} of the batch says it is record {}", record.offset);
+            let message = format!("record {index} of the batch has the wrong offset {}", record.offset);
             return Err(Rejection { code: ErrorCode::InvalidRecord, message, records: vec![index] });
         }
         max_timestamp = record.timestamp.max(max_timestamp);
@@ -115,8 +115,8 @@ pub(super) fn look_inside(
 pub(super) fn out_of_range(admission: &Admission) -> String {
     let Admission { timestamp_before_ms_max: before, timestamp_after_ms_max: after, .. } = admission;
     format!(
-        "a timestamp is too far from the broker's clock: more than message.timestamp.before.max.ms={before} behind or \
-         message.timestamp.after.max.ms={after} ahead"
+        "a timestamp is too far from the broker's clock: more than message.timestamp.before.max.ms={before} in the \
+         past or message.timestamp.after.max.ms={after} in the future"
     )
 }
 
@@ -141,8 +141,9 @@ pub(super) fn recompress(
     match recompressed {
         Ok((header, batch)) => Ok((header, reservation.attach(batch))),
         Err(StreamError::Memory { .. }) if batch_bytes_max == admission.batch_bytes_max => {
-            let message =
-                format!("the batch is over max.message.bytes={batch_bytes_max} in the topic's compression.type");
+            let message = format!(
+                "the batch exceeds max.message.bytes={batch_bytes_max} after conversion to the topic's compression.type"
+            );
             Err(Rejection::new(ErrorCode::MessageTooLarge, message))
         }
         Err(error) => Err(allowance.rejection(&error)),

@@ -74,7 +74,7 @@ fn apply_file(
         let header = match BatchHeader::verify(&rest) {
             Ok(header) => header,
             Err(error) if may_be_cut => {
-                tracing::info!(path = %path.display(), %error, next_offset, "Kafka's metadata ends in a batch that is not whole");
+                tracing::info!(path = %path.display(), %error, next_offset, "Kafka's metadata log ends with an incomplete batch");
                 break;
             }
             Err(error) => return Err(damaged(path, error)),

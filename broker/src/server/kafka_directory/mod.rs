@@ -40,13 +40,13 @@ const SMALL_FILE_BYTES_MAX: usize = 16 << 20;
 pub enum AdoptionError {
     /// There are partitions, and nothing says what they are.
     #[error(
-        "{} holds partitions, but no catalogue of pillion's and no metadata of Apache Kafka's ({METADATA_DIRECTORY}), so their topics and settings are not known; put Kafka's metadata there, or choose another --data-dir",
+        "{} contains partitions, but neither a pillion catalogue nor Apache Kafka's metadata ({METADATA_DIRECTORY}), so their topics and settings are unknown. Copy Kafka's metadata there, or choose another --data-dir",
         .0.display()
     )]
     NoMetadata(PathBuf),
     /// It is one node's share of a cluster.
     #[error(
-        "{} is one of several nodes' data: {topic}-{partition} is held by nodes {replicas:?}, not by {node_id}; only a node that holds every partition can be taken over",
+        "{} belongs to a cluster of several nodes: {topic}-{partition} is on nodes {replicas:?}, not on node {node_id}. Only the directory of a node that has every partition can be taken over",
         directory.display()
     )]
     PartOfCluster {
@@ -62,7 +62,7 @@ pub enum AdoptionError {
         node_id: i32,
     },
     /// Kafka's metadata is not readable.
-    #[error("Apache Kafka's metadata is damaged in {}; start Kafka once to repair it, or restore a copy", path.display())]
+    #[error("Apache Kafka's metadata is damaged in {}. Start Kafka once to repair it, or restore a backup", path.display())]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -71,7 +71,7 @@ pub enum AdoptionError {
         source: Option<RecordsError>,
     },
     /// Kafka's metadata holds something unknown.
-    #[error("Apache Kafka's metadata in {} is not understood", path.display())]
+    #[error("cannot parse Apache Kafka's metadata in {}", path.display())]
     Record {
         /// The file.
         path: PathBuf,
@@ -147,7 +147,7 @@ impl Directory<'_> {
                 Some(missing) => tracing::error!(
                     topic = topic.name,
                     missing,
-                    "a topic of Kafka's is not taken over, for it is not whole; its folders are put aside"
+                    "skipping an incomplete Kafka topic; its directories are moved aside"
                 ),
                 None => {
                     leader_epoch = leader_epoch.max(self.leader_epoch_of(topic)?);
@@ -161,7 +161,7 @@ impl Directory<'_> {
         tracing::warn!(
             topics = topics.len(),
             partitions,
-            "takes over Apache Kafka's data directory; settings from its server.properties are not in it"
+            "taking over Apache Kafka's data directory; the settings in its server.properties are not imported"
         );
         let next_producer_id = self.image.next_producer_id;
         Ok(Adoption { topics, leader_epoch: leader_epoch.saturating_add(1), next_producer_id })
@@ -185,7 +185,7 @@ impl Directory<'_> {
     /// Why a topic cannot be served, if it cannot.
     fn missing_part(&self, id: Uuid, topic: &TopicImage) -> Result<Option<String>, AdoptionError> {
         if check_topic_name(&topic.name).is_err() {
-            return Ok(Some("a name that topics may have".to_owned()));
+            return Ok(Some("a valid topic name".to_owned()));
         }
         if topic.partitions.is_empty() || !topic.partitions.keys().copied().eq(0..topic.partitions.len() as i32) {
             return Ok(Some("partitions numbered from 0".to_owned()));
@@ -193,13 +193,15 @@ impl Directory<'_> {
         for index in topic.partitions.keys() {
             let folder = format!("{}-{index}", topic.name);
             if !self.folders.contains(&folder) {
-                return Ok(Some(format!("the folder {folder}")));
+                return Ok(Some(format!("the directory {folder}")));
             }
             let found = self.read(&folder, PARTITION_METADATA)?;
             let found = found.and_then(|text| partition_metadata::decode(&text).ok());
             match found {
                 Some(found) if found == id => {}
-                Some(_) => return Ok(Some(format!("its own folder {folder}: that one is of another topic's"))),
+                Some(_) => {
+                    return Ok(Some(format!("its own directory {folder}: the existing one belongs to another topic")));
+                }
                 None => return Ok(Some(format!("a readable {PARTITION_METADATA} in {folder}"))),
             }
         }
@@ -224,7 +226,9 @@ impl Directory<'_> {
         for (name, value) in self.image.settings(RESOURCE_TOPIC, &topic.name) {
             match TopicConfig::stored([(name, value)], self.defaults) {
                 Ok(config) => entries.extend(config.entries().iter().map(|(name, value)| entry(name, value))),
-                Err(error) => tracing::warn!(topic = topic.name, %error, "a setting is not taken over"),
+                Err(error) => {
+                    tracing::warn!(topic = topic.name, %error, "skipping a Kafka setting that cannot be imported")
+                }
             }
         }
         let node = self.node_id.to_string();

@@ -133,7 +133,7 @@ pub(super) enum MetadataRecord {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum MetadataRecordError {
     /// A frame, or a version of a kind that matters, that is not known: a newer Kafka wrote it.
-    #[error("a record of kind {kind} has version {version}, which only a newer Kafka writes")]
+    #[error("a record of type {kind} has version {version}, which only a newer Kafka writes")]
     Version {
         /// The kind; −1 for the frame itself.
         kind: i64,
@@ -141,7 +141,7 @@ pub enum MetadataRecordError {
         version: u32,
     },
     /// It does not decode.
-    #[error("a record does not decode")]
+    #[error("a record cannot be decoded")]
     Malformed(#[from] DecodeError),
 }
 

@@ -44,7 +44,7 @@ fn compact_due(broker: &BrokerState, signal: &Signal, buffer_bytes: usize, faile
     // Only what the next start will trust is compacted, and it must know that there may be holes.
     due.iter().for_each(|partition| partition.expect_compaction());
     if let Err(error) = broker.write_checkpoints() {
-        tracing::warn!(%error, "cannot write the checkpoint files: nothing is compacted");
+        tracing::warn!(%error, "cannot write the checkpoint files, so no logs are compacted");
         return false;
     }
     let mut progressed = false;
@@ -65,7 +65,7 @@ fn compact_due(broker: &BrokerState, signal: &Signal, buffer_bytes: usize, faile
                 let until = if is_tried_again { "the next round" } else { "the broker is restarted" };
                 tracing::error!(
                     topic = %partition.topic(), partition = partition.index(), %error,
-                    source = ?std::error::Error::source(&error), "a log is not compacted until {until}"
+                    source = ?std::error::Error::source(&error), "compaction of this log failed and is suspended until {until}"
                 );
                 failed.push(Failed { partition: Arc::downgrade(&partition), is_tried_again });
             }

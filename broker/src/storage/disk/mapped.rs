@@ -51,7 +51,7 @@ impl MappedFile {
 /// Touching a page behind a file's end kills the process with SIGBUS, so a short file is refused here.
 fn check_length(length: u64, wanted: usize) -> io::Result<()> {
     if length < wanted as u64 {
-        let message = format!("the file has {length} bytes, {wanted} were to be mapped");
+        let message = format!("cannot map {wanted} bytes of a file that has {length}");
         return Err(io::Error::new(io::ErrorKind::UnexpectedEof, message));
     }
     Ok(())

@@ -130,7 +130,7 @@ impl Disk for RealDisk {
             file.take((limit as u64 + 1).saturating_sub(read as u64)).read_to_end(&mut content)?;
         }
         if content.len() > limit {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("file is over {limit} bytes")));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("the file is larger than {limit} bytes")));
         }
         Ok(Some(content))
     }

@@ -17,7 +17,7 @@ pub enum LogError {
         source: std::io::Error,
     },
     /// An offset before the log's start or beyond its end.
-    #[error("offset {offset} is outside {log_start_offset}..={next_offset}")]
+    #[error("offset {offset} is outside the range from {log_start_offset} to {next_offset}")]
     OffsetOutOfRange {
         /// The offset asked for.
         offset: i64,
@@ -30,7 +30,7 @@ pub enum LogError {
     #[error("the bytes are not in memory")]
     NotCached,
     /// A batch where the index says there is one is not readable.
-    #[error("{} is damaged at byte {position}; run pillion log verify on its directory", path.display())]
+    #[error("{} is damaged at byte {position}. Run `pillion log verify` on its directory", path.display())]
     Damaged {
         /// The partition's directory.
         path: PathBuf,
@@ -39,7 +39,7 @@ pub enum LogError {
     },
     /// What was on disk is not there any more, or more than that is.
     #[error(
-        "the log in {} ends at offset {found} and was on disk up to {expected}: its files were damaged or removed; the partition is offline until they are put back, or its directory is moved away and the broker restarted (pillion log verify says what is left)",
+        "the log in {} ends at offset {found} but was synced up to {expected}, so its files were damaged or removed. The partition is offline until you restore them, or move its directory away and restart the broker. `pillion log verify` shows what is left",
         path.display()
     )]
     Shortened {

@@ -135,7 +135,7 @@ impl Segment {
             Ok(_) | Err(LogError::Damaged { .. }) => {
                 tracing::warn!(
                     path = %files.path(self.base_offset, FileKind::OffsetIndex).display(), position,
-                    "an index leads astray, so its segment is read from the start: delete the index while the broker is stopped, it is made again"
+                    "an index is corrupt, so its segment is read from the start. Stop the broker and delete the index; it is rebuilt at startup"
                 );
                 Ok(false)
             }

@@ -126,7 +126,7 @@ impl Log {
     fn begin_at(&mut self, start: i64, now_ms: i64) -> Result<(), LogError> {
         tracing::warn!(
             directory = %self.files.directory().display(), log_end_offset = self.next_offset(), log_start_offset = start,
-            "the log ends before its start: it begins there anew"
+            "the log ends before its log start offset, so it restarts empty at that offset"
         );
         while let Some(base) = self.segments.first().map(|segment| segment.base_offset) {
             self.rename_deleted(base, now_ms).map_err(|source| self.failed(source))?;

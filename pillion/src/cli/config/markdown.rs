@@ -67,20 +67,9 @@ fn row(key: &Key) -> String {
         "| `{}` | {} | {} | {default} | {change} | {} |\n",
         key.name,
         key.kind,
-        cell(&as_code(key.expected)),
+        cell(key.expected),
         cell(key.purpose)
     )
-}
-
-/// A range of the broker's table as a person writes it.
-fn as_code(expected: &str) -> String {
-    let text = expected.replace("..=", " to ").replace("i32::MAX", "2147483647").replace("u64::MAX", "2^64-1");
-    let is_digit = |at: Option<usize>| at.and_then(|at| text.as_bytes().get(at)).is_some_and(u8::is_ascii_digit);
-    let is_within_number = |at: usize| is_digit(at.checked_sub(1)) && is_digit(Some(at + 1));
-    text.char_indices()
-        .filter(|(at, character)| *character != '_' || !is_within_number(*at))
-        .map(|(_, one)| one)
-        .collect()
 }
 
 #[cfg(test)]

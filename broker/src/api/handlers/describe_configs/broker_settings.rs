@@ -98,21 +98,24 @@ impl BrokerSettings {
         let (kind, value, layer, documentation) = match key {
             "advertised.listeners" => {
                 let told = listeners(|listener| listener.advertised.as_ref().unwrap_or(&listener.bind));
-                (ConfigKind::List, told, Layer::Start, "what clients are told to connect to")
+                (ConfigKind::List, told, Layer::Start, "the addresses that clients are given to connect to")
             }
-            "listeners" => {
-                (ConfigKind::List, listeners(|listener| &listener.bind), Layer::Start, "where the broker listens")
-            }
+            "listeners" => (
+                ConfigKind::List,
+                listeners(|listener| &listener.bind),
+                Layer::Start,
+                "the addresses that the broker listens on",
+            ),
             "log.dirs" => {
                 let path = config.data_directory.display().to_string();
-                (ConfigKind::List, path, Layer::Start, "where everything is kept")
+                (ConfigKind::List, path, Layer::Start, "the data directory")
             }
             "broker.id" => (ConfigKind::Int, config.node_id.to_string(), node_id_layer(config), "the same as node.id"),
             "offsets.topic.replication.factor" => {
-                (ConfigKind::Short, "1".to_owned(), Layer::BuiltIn, "there is one node")
+                (ConfigKind::Short, "1".to_owned(), Layer::BuiltIn, "always 1, because the broker is a single node")
             }
             // default.replication.factor
-            _ => (ConfigKind::Int, "1".to_owned(), Layer::BuiltIn, "there is one node"),
+            _ => (ConfigKind::Int, "1".to_owned(), Layer::BuiltIn, "always 1, because the broker is a single node"),
         };
         DescribeConfigsResourceResult {
             name: key.to_owned(),

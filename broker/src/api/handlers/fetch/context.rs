@@ -72,7 +72,7 @@ impl FetchState {
     pub(super) fn warn_of_unparked(&self) {
         if self.unparked.is_due() {
             tracing::warn!(
-                "answering a fetch without waiting for records: waiting fetches exceed their share of {}",
+                "responding to a fetch without waiting for records: waiting fetches exceed their share of {}",
                 MemoryBudget::KEY
             );
         }

@@ -87,7 +87,7 @@ pub(super) fn append(
 ) -> Result<Appended, (ErrorCode, String)> {
     let version = call.version();
     let Some(transactional_id) = transactional_id else {
-        let message = "a transactional batch in a request without a transactional id";
+        let message = "the batch is transactional, but the request has no transactional id";
         return Err((ErrorCode::TransactionalIdAuthorizationFailed, message.to_owned()));
     };
     let producer = ProducerIdentity { id: header.producer_id, epoch: header.producer_epoch };
@@ -133,8 +133,8 @@ fn in_version(error: ErrorCode, version: i16) -> ErrorCode {
 fn reason(error: ErrorCode) -> &'static str {
     match error {
         ErrorCode::InvalidTxnState => "the partition was not added to the transaction",
-        ErrorCode::ProducerFenced => "a newer producer with the same transactional id has taken over",
+        ErrorCode::ProducerFenced => "the producer was fenced by a newer producer with the same transactional id",
         ErrorCode::InvalidProducerIdMapping => "the transactional id belongs to another producer id",
-        _ => "the transaction coordinator cannot let this batch in now; try again",
+        _ => "the transaction coordinator cannot verify this batch right now. Retry the request",
     }
 }

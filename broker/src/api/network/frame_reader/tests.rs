@@ -139,13 +139,17 @@ fn what_another_protocol_begins_with_is_named_in_one_line() {
     // A hello's record, from TLS 1.0 to 1.3 and of SSL 3.
     for version in [0_u8, 1, 2, 3] {
         let words = told(&[22, 3, version, 2, 0, 1, 0, 1, 252, 3, 3]);
-        assert!(words.ends_with(": this looks like TLS; the listener speaks plain text"), "{words}");
+        assert!(words.ends_with(": this looks like TLS, but the listener is plaintext"), "{words}");
     }
     for method in ["GET", "POST", "PUT", "HEAD", "OPTIONS", "DELETE", "CONNECT", "PATCH", "TRACE", "PRI"] {
         let words = told(format!("{method} / HTTP/1.1\r\nHost: broker\r\n\r\n").as_bytes());
-        assert!(words.ends_with(": this looks like HTTP; the listener speaks Kafka's protocol"), "{words}");
+        assert!(words.ends_with(": this looks like HTTP, but the listener uses the Kafka protocol"), "{words}");
         assert_eq!(words.lines().count(), 1, "{words}");
     }
     assert!(told(b"SSH-2.0-OpenSSH_9.2\r\n").ends_with(": this looks like SSH"));
-    assert_eq!(told(&[255, 255, 255, 255]), "frame length -1 is outside 0..=104857600", "nothing is guessed");
+    assert_eq!(
+        told(&[255, 255, 255, 255]),
+        "frame length -1 is outside the range from 0 to 104857600",
+        "nothing is guessed"
+    );
 }

@@ -64,8 +64,8 @@ impl Shard for GroupShard {
                 self.replay(known, record.offset, producer_id, now);
                 Ok(())
             }
-            Ok(DecodedRecord::Unknown { kind }) => Err(format!("this broker does not know records of kind {kind}")),
-            Err(error) => Err(format!("it does not follow its format: {error}")),
+            Ok(DecodedRecord::Unknown { kind }) => Err(format!("unknown record type {kind}")),
+            Err(error) => Err(format!("the record is malformed: {error}")),
         }
     }
 

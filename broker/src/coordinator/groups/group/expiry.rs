@@ -47,14 +47,10 @@ impl Group {
             return;
         }
         for member_id in &silent {
-            tracing::info!(
-                group = &*self.id,
-                member = &**member_id,
-                "member was silent for its session timeout: removed"
-            );
+            tracing::info!(group = &*self.id, member = &**member_id, "removed a member whose session timed out");
             self.remove_member(member_id, turn);
         }
-        self.prepare_or_complete("members were silent", turn);
+        self.prepare_or_complete("member sessions timed out", turn);
     }
 
     fn expire_syncs(&mut self, turn: &mut Turn<'_>) {
@@ -67,10 +63,10 @@ impl Group {
             tracing::info!(
                 group = &*self.id,
                 member = &**member_id,
-                "member did not fetch its assignment in time: removed"
+                "removed a member that did not send SyncGroup in time"
             );
             self.remove_member(member_id, turn);
         }
-        self.prepare_rebalance("members did not fetch their assignment", turn);
+        self.prepare_rebalance("members did not send SyncGroup in time", turn);
     }
 }

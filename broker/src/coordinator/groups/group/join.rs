@@ -110,7 +110,7 @@ impl Group {
             turn.answer(join.waiter, Answer::Join(self.generation_answer(&join.member_id)));
         } else {
             self.renew_member(&join.member_id, join, turn);
-            self.prepare_or_complete(why("member rejoins", join), turn);
+            self.prepare_or_complete(why("member rejoined", join), turn);
         }
     }
 

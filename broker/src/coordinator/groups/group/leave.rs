@@ -42,7 +42,7 @@ impl Group {
             return error;
         }
         let reason = leaving.reason.as_deref().unwrap_or("not provided");
-        tracing::info!(group = &*self.id, member = &*member_id, reason, "member leaves");
+        tracing::info!(group = &*self.id, member = &*member_id, reason, "member left");
         self.remove_member(&member_id, turn);
         ErrorCode::None
     }

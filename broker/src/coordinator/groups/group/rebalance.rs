@@ -32,7 +32,7 @@ impl Group {
         self.is_assignment_in_flight = false;
         tracing::info!(
             group = &*self.id, generation = self.generation, members = self.members.len(), %reason,
-            "rebalance begins"
+            "rebalance started"
         );
         let is_initial = self.state == GroupState::Empty;
         self.transition(GroupState::PreparingRebalance, turn.now);
@@ -89,7 +89,7 @@ impl Group {
             .map(|member| Arc::clone(&member.id))
             .collect();
         for member_id in missing {
-            tracing::info!(group = &*self.id, member = &*member_id, "member did not rejoin in time: removed");
+            tracing::info!(group = &*self.id, member = &*member_id, "removed a member that did not rejoin in time");
             self.remove_member(&member_id, turn);
         }
         if self.members.is_empty() {
@@ -134,7 +134,7 @@ impl Group {
             group = &*self.id,
             generation = self.generation,
             members = self.members.len(),
-            "generation begins"
+            "new generation started"
         );
         self.sync_deadline = Some(turn.now.monotonic.after(self.members.rebalance_timeout()));
         let member_ids: Vec<Arc<str>> = self.members.iter().map(|member| Arc::clone(&member.id)).collect();

@@ -32,7 +32,7 @@ impl Group {
             }
             // The leader may already be assigning to the old id; the new one would come away empty.
             GroupState::Stable | GroupState::CompletingRebalance => {
-                self.prepare_rebalance(why("static member returns", join), turn);
+                self.prepare_rebalance(why("static member rejoined", join), turn);
             }
             GroupState::PreparingRebalance | GroupState::Empty | GroupState::Dead => {
                 self.complete_join_if_all_joined(turn);

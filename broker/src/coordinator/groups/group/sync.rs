@@ -75,7 +75,7 @@ impl Group {
                 group = &*self.id,
                 generation = self.generation,
                 members = without,
-                "the leader left members without an assignment: theirs is empty"
+                "the group leader sent no assignment for some members, so they get an empty one"
             );
         }
         // A copy for all of them, so that members do not keep the request's frame in memory.

@@ -88,7 +88,7 @@ impl GroupShard {
         let partitions: BTreeSet<_> = self.offsets.partitions_of_group(group_id).collect();
         let mut records: Vec<GroupRecord> =
             partitions.into_iter().map(|(topic, partition)| tombstone(group_id, topic, partition)).collect();
-        tracing::info!(group = &**group_id, offsets = records.len(), "group is deleted");
+        tracing::info!(group = &**group_id, offsets = records.len(), "group deleted");
         records.push(GroupRecord::Metadata { group_id: Arc::clone(group_id), metadata: None });
         self.offsets.append_begun(group_id);
         actions.push(Action::Persist(Persist::new(group_id, records, Then::DeleteGroup(waiter))));

@@ -17,7 +17,7 @@ impl GroupShard {
     pub(crate) fn expire_offsets(&mut self, now: Moment, actions: &mut Vec<Action>) {
         let before = self.retention_checked.replace(now);
         if before.is_some_and(|before| has_jumped(before, now)) {
-            tracing::warn!("the wall clock jumped by more than an hour: no committed offset is expired in this pass");
+            tracing::warn!("the wall clock jumped by more than an hour, so this check expires no committed offsets");
             return;
         }
         let group_ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();

@@ -55,9 +55,9 @@ impl TransactionCoordinator {
             // Looked at behind the shards: one that they have ended meanwhile has its marker by now.
             if !is_known && Open::of(&one.partition).any(|now| now.first_offset == one.first_offset) {
                 let Open { producer, first_offset, .. } = one;
-                tracing::warn!(%topic, partition, producer_id = producer.id, first_offset, "aborting a transaction that the coordinator does not know");
+                tracing::warn!(%topic, partition, producer_id = producer.id, first_offset, "aborting a hanging transaction that is unknown to the coordinator");
                 if let Err(error) = self.writer.abort_unknown(&one.partition, producer) {
-                    tracing::warn!(%topic, partition, %error, "it stays open until the next start");
+                    tracing::warn!(%topic, partition, %error, "cannot abort the hanging transaction; it stays open until the broker restarts");
                 }
             }
         }

@@ -142,7 +142,7 @@ impl Writing {
             let (topic, partition) = (partition.topic(), partition.index());
             tracing::warn!(
                 transactional_id = %self.transactional_id, %topic, partition, %error,
-                "a transaction's marker cannot be written here: the transaction stays open until it can be"
+                "cannot write a transaction marker to this partition; the transaction stays open until the write succeeds"
             );
         }
         let all_heard = {

@@ -22,7 +22,7 @@ use thiserror::Error;
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub(crate) enum FormatError {
     /// A version this program does not know.
-    #[error("version {found} is not {expected}")]
+    #[error("unsupported version {found}, expected {expected}")]
     Version {
         /// The one it knows.
         expected: i32,
@@ -30,7 +30,7 @@ pub(crate) enum FormatError {
         found: i32,
     },
     /// Fewer or more bytes than the format has.
-    #[error("{found} bytes where {expected} belong")]
+    #[error("found {found} bytes, expected {expected}")]
     Length {
         /// Bytes the format has here.
         expected: u64,
@@ -38,7 +38,7 @@ pub(crate) enum FormatError {
         found: u64,
     },
     /// The checksum does not match.
-    #[error("checksum is {actual:08x}, the file says {expected:08x}")]
+    #[error("the checksum is {actual:08x}, but the file records {expected:08x}")]
     Checksum {
         /// CRC-32C the file holds.
         expected: u32,
@@ -54,7 +54,7 @@ pub(crate) enum FormatError {
         expected: &'static str,
     },
     /// More or fewer entries than the file itself says.
-    #[error("{found} entries where the file says {expected}")]
+    #[error("found {found} entries, but the file declares {expected}")]
     Count {
         /// Entries the file claims.
         expected: i64,

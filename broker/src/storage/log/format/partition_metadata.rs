@@ -34,7 +34,7 @@ pub(crate) fn decode(text: &str) -> Result<Uuid, FormatError> {
     let id = id.filter(|id| !id.is_nil()).ok_or(wrong(2, "`topic_id:` and an id of 22 characters"))?;
     match lines.next() {
         None => Ok(id),
-        Some(_) => Err(wrong(3, "there in this format")),
+        Some(_) => Err(wrong(3, "allowed in this format")),
     }
 }
 

@@ -38,6 +38,6 @@ pub(crate) fn decode(text: &str) -> Result<SwapList, FormatError> {
         Some((_, aborted)) if ascends => {
             Ok(SwapList { replaced: entries.iter().map(|(base, _)| *base).collect(), aborted: *aborted })
         }
-        _ => Err(FormatError::Line { line: 3, expected: "base offsets that ascend" }),
+        _ => Err(FormatError::Line { line: 3, expected: "base offsets in ascending order" }),
     }
 }

@@ -6,7 +6,7 @@ use thiserror::Error;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub(crate) enum SequenceError {
     /// A newer producer with the same id has taken over.
-    #[error("producer epoch {epoch} is behind {current}")]
+    #[error("producer epoch {epoch} is older than the current epoch {current}")]
     StaleEpoch {
         /// The batch's epoch.
         epoch: i16,
@@ -14,7 +14,7 @@ pub(crate) enum SequenceError {
         current: i16,
     },
     /// A batch is missing before this one.
-    #[error("sequence {sequence} where {expected} was expected")]
+    #[error("out-of-order sequence number {sequence}, expected {expected}")]
     OutOfOrder {
         /// The batch's first sequence number.
         sequence: i32,
@@ -22,7 +22,9 @@ pub(crate) enum SequenceError {
         expected: i32,
     },
     /// The batch is not transactional, but its producer's transaction is open: nobody could say what it belongs to.
-    #[error("a batch outside the transaction that the producer began at offset {first_offset}; end that one first")]
+    #[error(
+        "the batch is not part of the producer's open transaction, which began at offset {first_offset}. Commit or abort that transaction first"
+    )]
     TransactionOpen {
         /// First offset of the open transaction.
         first_offset: i64,
@@ -33,7 +35,7 @@ pub(crate) enum SequenceError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub(crate) enum MarkerError {
     /// It ends a transaction of a producer that has been replaced.
-    #[error("marker of producer epoch {epoch} is behind {current}")]
+    #[error("the marker's producer epoch {epoch} is older than the current epoch {current}")]
     StaleEpoch {
         /// The marker's producer epoch.
         epoch: i16,
@@ -41,7 +43,7 @@ pub(crate) enum MarkerError {
         current: i16,
     },
     /// Another transaction coordinator has taken over.
-    #[error("marker of coordinator epoch {coordinator_epoch} is behind {current}")]
+    #[error("the marker's coordinator epoch {coordinator_epoch} is older than the current epoch {current}")]
     CoordinatorFenced {
         /// The marker's coordinator epoch.
         coordinator_epoch: i32,

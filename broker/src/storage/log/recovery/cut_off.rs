@@ -38,7 +38,7 @@ pub(super) fn keep_cut_off(
     let path = files.path(base, FileKind::Log).with_extension("log.quarantined");
     tracing::warn!(
         path = %path.display(), log_end_offset = least, first_offset = base,
-        "whole batches stand behind the log's end, behind a place that is torn or damaged: they are put aside there. A power cut leaves the like of what was never acknowledged; if there was none, the disk lost bytes: look at it, and at the records with pillion log dump, then remove the file"
+        "complete batches were found after a torn or damaged part of the log and are moved to a quarantine file. After a power failure, these are records that were never acknowledged. Otherwise the disk lost data: check the disk, inspect the records with `pillion log dump`, then remove the file"
     );
     remove_old_quarantined(files, quarantined)?;
     let disk = files.disk();

@@ -24,7 +24,7 @@ pub(super) fn quarantine(files: &LogFiles, bases: &[i64], earlier: &[i64]) -> io
         let path = files.path(*base, FileKind::Log);
         tracing::error!(
             path = %path.display(),
-            "segment behind the log's end put aside as .quarantined; look at the disk, then remove it"
+            "a segment after the end of the log was renamed to .quarantined. Check the disk, then remove the file"
         );
         files.disk().rename(&path, &path.with_extension("log.quarantined"))?;
         for kind in [FileKind::OffsetIndex, FileKind::TimeIndex, FileKind::TransactionIndex] {
@@ -74,7 +74,7 @@ pub(super) fn end_of_batches(file: &Arc<dyn DiskFile>, base: i64, from: u64, len
 /// The error of a segment that does not reach to the next one.
 pub(super) fn missing(base: i64, end: i64, next: i64) -> io::Error {
     let damage = format!(
-        "offsets {end} to {} are missing between segment {base} and segment {next}: put back what was there; to go without it, move segment {base} and all before it away. If the topic was compacted and cleaner-offset-checkpoint was lost, nothing is missing: add the partition to that file with offset 0",
+        "offsets {end} to {} are missing between segment {base} and segment {next}. Restore the missing segments, or move segment {base} and all earlier segments away to continue without them. If the topic was compacted and cleaner-offset-checkpoint was lost, nothing is missing: add the partition to that file with offset 0",
         next - 1
     );
     io::Error::new(io::ErrorKind::InvalidData, damage)
@@ -95,6 +95,6 @@ pub(super) fn is_zero(file: &Arc<dyn DiskFile>, from: u64, to: u64) -> io::Resul
 
 /// The error of a segment whose durable part is not readable from byte `at` on.
 pub(super) fn damaged(base: i64, at: u64) -> io::Error {
-    let damage = format!("segment {base} is damaged at byte {at}, before what was on disk for sure ends");
+    let damage = format!("segment {base} is damaged at byte {at}, in data that was already synced to disk");
     io::Error::new(io::ErrorKind::InvalidData, damage)
 }

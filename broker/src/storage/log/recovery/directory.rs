@@ -143,7 +143,8 @@ fn finish_noted(files: &LogFiles, entries: &[Entry]) -> io::Result<bool> {
         let content = files.disk().read_small(&entry.path, SWAP_LIST_BYTES_MAX)?.unwrap_or_default();
         let list = String::from_utf8(content).ok().and_then(|text| swap_list::decode(&text).ok());
         let Some(SwapList { replaced, aborted }) = list else {
-            let damage = format!("{} is damaged, so nobody knows which segments are the log's", entry.path.display());
+            let damage =
+                format!("{} is damaged, so it is unknown which segments belong to the log", entry.path.display());
             return Err(io::Error::new(io::ErrorKind::InvalidData, damage));
         };
         replaced[1..].iter().try_for_each(|base| remove_segment(files, *base))?;

@@ -190,7 +190,7 @@ impl<'a> SegmentLoader<'a> {
 
     /// Takes a closed segment in by its batches, and makes its indexes again.
     fn index_again(&mut self, base: i64, next: i64, length: u64, trust: &Trust, now_ms: i64) -> io::Result<()> {
-        tracing::info!(directory = %self.files.directory().display(), segment = base, "making a segment's indexes again");
+        tracing::info!(directory = %self.files.directory().display(), segment = base, "rebuilding a segment's indexes");
         let everything = Trust {
             everything: true,
             below: i64::MAX,
@@ -338,7 +338,7 @@ impl<'a> SegmentLoader<'a> {
             if !is_grown {
                 tracing::info!(
                     directory = %self.files.directory().display(), log_end_offset = self.next_offset,
-                    dropped_bytes = cut, "cut the log behind its last whole batch"
+                    dropped_bytes = cut, "truncated the log after its last complete batch"
                 );
                 segment.trim(self.files)?;
             }
