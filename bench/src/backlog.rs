@@ -35,37 +35,37 @@ const TOPIC: &str = "backlog";
 /// Space on the disk that stays free beside the backlog, in bytes.
 const SPARE_BYTES: u64 = 2 << 30;
 
-/// Fill a log of many times the broker's memory with no consumer, then read it back and check it
+/// Write a log many times larger than the broker's memory, then read it back and verify it
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Backlog {
-    /// Bytes of record batches, as 18G, 512M
+    /// Total size of the record batches, for example 18G or 512M
     #[arg(long, default_value = "18G", value_parser = bytes_of)]
     size: u64,
-    /// The broker's memory with its page cache, in bytes
+    /// Memory limit of the broker in bytes, including its page cache
     #[arg(long, default_value = "2G", value_parser = bytes_of)]
     memory: u64,
-    /// Partitions
+    /// Number of partitions
     #[arg(long, default_value_t = 6)]
     partitions: i32,
-    /// Bytes of a record's value
+    /// Size of each record's value in bytes
     #[arg(long, default_value_t = 1024, value_name = "BYTES")]
     record_size: usize,
-    /// Records a batch
+    /// Records per batch
     #[arg(long, default_value_t = 100)]
     batch_records: u32,
     /// Acknowledge once written, not once synced (log.durability=async)
     #[arg(long)]
     written: bool,
-    /// Records a second of the second connection
+    /// Records per second on the second connection, which measures latency
     #[arg(long, default_value_t = 200.0)]
     probe_rate: f64,
-    /// A broker that runs already, in place of one of our own in little memory
+    /// Use a running broker instead of starting pillion with a memory limit
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "pillion")]
     bootstrap: Option<String>,
-    /// Our broker's binary [default: beside this program]
+    /// Path of the pillion binary [default: next to this program]
     #[arg(long)]
     pillion: Option<PathBuf>,
-    /// Where the data goes, in a folder that is removed afterwards
+    /// Parent directory of the broker's data, which is removed afterwards
     #[arg(long, default_value = "target/bench")]
     directory: PathBuf,
 }
@@ -124,7 +124,7 @@ impl Backlog {
         };
         server.stop()?;
         let kind = if self.written { "written" } else { "synced" };
-        let broker = format!("ours, {kind}, {limit}, {resident} MB of it resident");
+        let broker = format!("pillion, {kind}, {limit}, {resident} MB of it resident");
         println!("{}\n{}", table(&phases), self.conditions(&broker));
         Ok(phases)
     }
@@ -135,7 +135,7 @@ impl Backlog {
         let needed = self.size + SPARE_BYTES;
         ensure!(
             free > needed,
-            "{} MB are free in {}, {} MB are needed: make backlog SIZE=… takes less",
+            "{} MB are free in {}, but {} MB are needed. Choose a smaller size with `make backlog SIZE=…`",
             number(free as f64 / 1e6),
             self.directory.display(),
             number(needed as f64 / 1e6)
@@ -168,9 +168,9 @@ impl Backlog {
 
     fn conditions(&self, broker: &str) -> String {
         format!(
-            "{} partitions, batches of {} × {} B, acks=all. The broker: {broker}.\n\
-             Second connection: one record of 100 B to a topic of its own, {} a second, from its sending to a long \
-             poll's answer; records due while one is under way count with what is left of it.",
+            "{} partitions, batches of {} × {} B, acks=all. The broker: {broker}.\nSecond connection: one record of \
+             100 B to a separate topic, {} per second, timed from sending to the long poll's response. A record that \
+             is due while another is in flight counts with the remaining time of that one.",
             self.partitions,
             self.batch_records,
             self.record_size,

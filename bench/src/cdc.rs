@@ -37,9 +37,9 @@ use crate::suite::results::{Results, Side};
 /// What the connector is to promise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Delivery {
-    /// Each row once, by transactions.
+    /// Publish each row exactly once, using transactions.
     ExactlyOnce,
-    /// Each row, perhaps more than once.
+    /// Publish each row at least once.
     AtLeastOnce,
 }
 
@@ -53,30 +53,30 @@ impl Delivery {
     }
 }
 
-/// Measure the outbox connector, beside Apache Kafka and Debezium when KAFKA_HOME (or KAFKA_CLASSPATH) and DEBEZIUM are set
+/// Measure the outbox connector, and Apache Kafka and Debezium if KAFKA_HOME (or KAFKA_CLASSPATH) and DEBEZIUM are set
 #[derive(Debug, Clone, Args)]
 #[command(after_help = "\
 DEBEZIUM is a program that runs Debezium's engine with the outbox event router and a Kafka sink
 when it is called as
   DEBEZIUM run --pg URL --bootstrap HOST:PORT --slot SLOT --offsets FILE
-PILLION_POSTGRES_BINARIES names the folder of another Postgres than the newest installed one.")]
+PILLION_POSTGRES_BINARIES is the directory of the PostgreSQL binaries to use instead of the newest installed version.")]
 pub(crate) struct CdcSuite {
-    /// One round of small backlogs
+    /// Run one round with small backlogs
     #[arg(long)]
     quick: bool,
-    /// Rounds [default: 3, with --quick 1]
+    /// Number of rounds [default: 3, or 1 with --quick]
     #[arg(long)]
     rounds: Option<usize>,
-    /// Only loads whose name contains this
+    /// Run only the loads whose name contains this text
     #[arg(long, default_value = "")]
     only: String,
-    /// What our connector promises
+    /// Delivery guarantee of pillion's connector
     #[arg(long, value_enum, default_value = "exactly-once")]
     delivery: Delivery,
-    /// Our binary [default: beside this program]
+    /// Path of the pillion binary [default: next to this program]
     #[arg(long)]
     pillion: Option<PathBuf>,
-    /// Where brokers' data and the JSON lines go; Postgres' data is where temporary files are
+    /// Directory for broker data and the JSON results; the database uses the temporary directory
     #[arg(long, default_value = "target/bench")]
     directory: PathBuf,
 }
@@ -88,7 +88,7 @@ impl CdcSuite {
         let steal = StealClock::start();
         let scale = if self.quick { Scale::quick() } else { Scale::full() };
         let rounds = self.rounds.unwrap_or(if self.quick { 1 } else { 3 });
-        ensure!(rounds > 0, "one round at least");
+        ensure!(rounds > 0, "at least one round is required");
         fs::create_dir_all(&self.directory)?;
         let ways = self.ways()?;
         let mut results = Results::to_file(&self.directory.join("bench-cdc.jsonl"))?;
@@ -103,9 +103,9 @@ impl CdcSuite {
             }
         }
         let delivery = self.delivery.name();
-        println!("{}, our connector: delivery={delivery}", database.version()?);
+        println!("{}, pillion's connector: delivery={delivery}", database.version()?);
         if let Some(percent) = steal.percent() {
-            println!("the host took {} % of the processors' time away during the run", number(percent));
+            println!("CPU steal time was {} % during the run", number(percent));
         }
         println!("\n{}\n{}", table::render(&results), table::FOOTNOTES);
         let (seconds, lines) = (begun.elapsed().as_secs(), results.path().display());
@@ -169,7 +169,7 @@ impl CdcSuite {
             }
         }
         if self.wants(life::NAME) {
-            eprintln!("round {round}: {}, start, idleness and a restart of Postgres", side.name());
+            eprintln!("round {round}: {}, start, idle time and a restart of Postgres", side.name());
             results.add(round, side, life::NAME, life::look(database, ways, side)?)?;
         }
         if self.wants(kill::NAME) {

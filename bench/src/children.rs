@@ -218,7 +218,7 @@ impl OwnFolder {
     /// When it cannot be made.
     pub(crate) fn data(parent: &Path, name: &str) -> Result<Self> {
         let path = std::path::absolute(parent)?.join(format!("{name}-{}", std::process::id()));
-        fs::create_dir_all(parent).with_context(|| format!("cannot make {}", parent.display()))?;
+        fs::create_dir_all(parent).with_context(|| format!("cannot create {}", parent.display()))?;
         Self::register(Folder::Data(path))
     }
 
@@ -233,7 +233,7 @@ impl OwnFolder {
     fn register(folder: Folder) -> Result<Self> {
         let mut leftovers = leftovers();
         let (Folder::Data(path) | Folder::ControlGroup(path)) = &folder;
-        fs::create_dir(path).with_context(|| format!("cannot make {}", path.display()))?;
+        fs::create_dir(path).with_context(|| format!("cannot create {}", path.display()))?;
         leftovers.folders.push(folder.clone());
         Ok(Self(folder))
     }

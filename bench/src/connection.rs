@@ -52,9 +52,9 @@ impl Connection {
         self.correlation_id += 1;
         let frame = into_bytes(encode_request(request, version, self.correlation_id, Some(CLIENT_ID))?).concat();
         self.stream.write_all(&frame).with_context(|| format!("cannot send {}", R::API))?;
-        let frame = self.read_frame().with_context(|| format!("{} was not answered", R::API))?;
+        let frame = self.read_frame().with_context(|| format!("no response to {}", R::API))?;
         let (correlation_id, response) = decode_response(&frame, version)?;
-        ensure!(correlation_id == self.correlation_id, "{} was answered out of order", R::API);
+        ensure!(correlation_id == self.correlation_id, "the response to {} arrived out of order", R::API);
         Ok(response)
     }
 
@@ -62,7 +62,7 @@ impl Connection {
         let mut length = [0; 4];
         self.stream.read_exact(&mut length)?;
         let length = usize::try_from(i32::from_be_bytes(length))?;
-        ensure!(length <= ANSWER_BYTES_MAX, "an answer of {length} bytes");
+        ensure!(length <= ANSWER_BYTES_MAX, "invalid response length of {length} bytes");
         let mut frame = vec![0; length];
         self.stream.read_exact(&mut frame)?;
         Ok(frame.into())
@@ -94,7 +94,7 @@ impl Connection {
         };
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..CreateTopicsRequest::default() };
         let response = self.ask(&request, 5)?;
-        let result = response.topics.first().context("CreateTopics answered nothing")?;
+        let result = response.topics.first().context("the CreateTopics response is empty")?;
         let message = result.error_message.as_deref().unwrap_or_default();
         ensure!(result.error_code == 0, "cannot create {name}: {} {message}", error_name(result.error_code));
         self.end_offsets(name, partitions).map(drop)
@@ -108,7 +108,7 @@ impl Connection {
             ..DeleteTopicsRequest::default()
         };
         let response = self.ask(&request, 5)?;
-        let code = response.responses.first().context("DeleteTopics answered nothing")?.error_code;
+        let code = response.responses.first().context("the DeleteTopics response is empty")?.error_code;
         ensure!(code == 0, "cannot delete {name}: {}", error_name(code));
         Ok(())
     }
@@ -122,7 +122,7 @@ impl Connection {
             ..MetadataRequest::default()
         };
         let response = self.ask(&request, 9)?;
-        let topic = response.topics.first().context("Metadata answered nothing")?;
+        let topic = response.topics.first().context("the Metadata response is empty")?;
         ensure!(topic.error_code == 0, "the topic: {}", error_name(topic.error_code));
         Ok(topic.partitions.len() as i32)
     }
@@ -150,7 +150,7 @@ impl Connection {
         let topics = vec![ListOffsetsTopic { name: topic.to_owned(), partitions: partitions.collect() }];
         let request = ListOffsetsRequest { replica_id: -1, topics, ..ListOffsetsRequest::default() };
         let mut response = self.ask(&request, 6)?;
-        let mut found = response.topics.pop().context("ListOffsets answered nothing")?.partitions;
+        let mut found = response.topics.pop().context("the ListOffsets response is empty")?.partitions;
         found.sort_by_key(|partition| partition.partition_index);
         Ok(found
             .iter()

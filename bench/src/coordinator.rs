@@ -69,12 +69,12 @@ pub(crate) fn ask<R: Request>(
     let mut asked_again = 0;
     loop {
         let response = connection.ask(request, version)?;
-        let error_code = error_of(&response).with_context(|| format!("{} answered nothing", R::API))?;
+        let error_code = error_of(&response).with_context(|| format!("the {} response is empty", R::API))?;
         if !is_passing(error_code) {
             return Ok(Answer { response, error_code, asked_again });
         }
         if Instant::now() > deadline {
-            bail!("{} is answered {} all the time", R::API, error_name(error_code));
+            bail!("{} keeps failing with {}", R::API, error_name(error_code));
         }
         asked_again += 1;
         thread::sleep(PAUSE);

@@ -29,10 +29,10 @@ const SEND_BYTES: usize = 128 << 10;
 /// Measure what this machine can do without a broker
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Limits {
-    /// A folder on the disk a broker would use
+    /// Directory on the disk that a broker would use
     #[arg(long, default_value = "target/bench")]
     pub(crate) directory: PathBuf,
-    /// Seconds each
+    /// Seconds per measurement
     #[arg(long, default_value_t = 2.0)]
     pub(crate) seconds: f64,
 }
@@ -187,7 +187,7 @@ fn request_answer(figures: &mut Figures, time: Duration) -> Result<()> {
         latencies.record(one.elapsed());
     }
     drop(client);
-    answering.join().map_err(|_| anyhow!("the answering thread panicked"))?;
+    answering.join().map_err(|_| anyhow!("the responding thread panicked"))?;
     let summary = latencies.summary();
     figures.add("request_answer_p50_us", summary.p50_us);
     figures.add("request_answer_p99_us", summary.p99_us);

@@ -21,7 +21,7 @@ pub(crate) struct Target {
     /// The broker's address
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9092")]
     pub(crate) bootstrap: String,
-    /// The broker's process, to measure what it uses
+    /// Process id of the broker, to measure its CPU and memory use
     #[arg(long, value_name = "PID")]
     pub(crate) server_pid: Option<u32>,
 }

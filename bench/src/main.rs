@@ -45,7 +45,7 @@ use crate::figures::Figures;
 #[derive(Debug, Parser)]
 #[command(version, max_term_width = 100)]
 struct CommandLine {
-    /// Print one JSON line in place of a list
+    /// Print one JSON line instead of a list
     #[arg(long, global = true)]
     json: bool,
     #[command(subcommand)]

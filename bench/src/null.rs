@@ -30,10 +30,10 @@ const PARTITIONS: usize = 64;
 /// A request's size in bytes at most.
 const REQUEST_BYTES_MAX: usize = 64 << 20;
 
-/// Answer Produce and store nothing
+/// Run a broker that acknowledges Produce requests and stores nothing
 #[derive(Debug, Clone, Args)]
 pub(crate) struct NullBroker {
-    /// Listen here
+    /// Address to listen on
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9199")]
     pub(crate) listen: String,
 }
@@ -66,7 +66,7 @@ fn serve(mut stream: TcpStream, ends: &Ends) -> Result<()> {
         stream.read_exact(&mut length)?;
         let length = u32::from_be_bytes(length) as usize;
         if length > REQUEST_BYTES_MAX {
-            bail!("a request of {length} bytes");
+            bail!("invalid request length of {length} bytes");
         }
         buffer.resize(length, 0);
         stream.read_exact(&mut buffer)?;
@@ -87,7 +87,7 @@ fn answer(frame: &Bytes, ends: &Ends) -> Result<Vec<u8>> {
         CreateTopicsRequest::KEY => respond(&create_topics(&read(reader, &header)?), &header),
         DeleteTopicsRequest::KEY => respond(&delete_topics(&read(reader, &header)?), &header),
         ApiVersionsRequest::KEY => respond(&ApiVersionsResponse::default(), &header),
-        other => bail!("the null broker does not speak API {other}"),
+        other => bail!("the null broker does not support API {other}"),
     }
 }
 

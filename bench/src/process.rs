@@ -105,7 +105,7 @@ fn kilobytes(text: &str, name: &str) -> Result<u64> {
 fn field(text: &str, name: &str) -> Result<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name));
     let value = line.and_then(|line| line.split_whitespace().next()?.parse().ok());
-    value.with_context(|| format!("the kernel does not say {name}"))
+    value.with_context(|| format!("the kernel does not report {name}"))
 }
 
 /// Time and the broker's and our own processor time, from [`Meter::start`] on.

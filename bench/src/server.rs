@@ -58,7 +58,7 @@ impl Program {
     pub(crate) fn pillion(given: Option<&Path>) -> Result<Self> {
         let beside = std::env::current_exe()?.with_file_name("pillion");
         let binary = given.unwrap_or(&beside);
-        ensure!(binary.is_file(), "{} is missing: cargo build --release -p pillion", binary.display());
+        ensure!(binary.is_file(), "{} is missing. Build it with `cargo build --release -p pillion`", binary.display());
         // It is started in another directory.
         Ok(Self::Pillion(std::path::absolute(binary)?))
     }
@@ -143,7 +143,7 @@ impl Server {
                 break;
             }
             child.check_running()?;
-            ensure!(begun.elapsed() < START_WAIT_MAX, "no answer at {address}:\n{}", child.end_of_log());
+            ensure!(begun.elapsed() < START_WAIT_MAX, "no response from {address}:\n{}", child.end_of_log());
             thread::sleep(LOOK);
         }
         let started_in = begun.elapsed();

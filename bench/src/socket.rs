@@ -79,7 +79,7 @@ impl Incoming {
         self.buffer.copy_within(self.begin..self.end, 0);
         (self.begin, self.end) = (0, self.end - self.begin);
         if self.end == self.buffer.len() {
-            ensure!(self.buffer.len() < FRAME_BYTES_MAX, "an answer of more than {FRAME_BYTES_MAX} bytes");
+            ensure!(self.buffer.len() < FRAME_BYTES_MAX, "the response is larger than {FRAME_BYTES_MAX} bytes");
             self.buffer.resize(self.buffer.len() * 2, 0);
         }
         let flags = if wait { RecvFlags::empty() } else { RecvFlags::DONTWAIT };
@@ -110,7 +110,7 @@ pub(crate) fn receive(stream: &TcpStream, buffer: &mut [u8], flags: RecvFlags) -
             Ok((_, length)) => return Ok(Some(length)),
             Err(Errno::INTR) => {}
             Err(Errno::AGAIN) if flags.contains(RecvFlags::DONTWAIT) => return Ok(None),
-            Err(Errno::AGAIN) => return Err(io::Error::from(io::ErrorKind::TimedOut)).context("no answer came"),
+            Err(Errno::AGAIN) => return Err(io::Error::from(io::ErrorKind::TimedOut)).context("no response arrived"),
             Err(error) => return Err(error).context("cannot receive"),
         }
     }

@@ -17,19 +17,19 @@ const SETTLE: Duration = Duration::from_secs(2);
 /// Idle processor time is told for so many seconds.
 const IDLE_SECONDS: f64 = 10.0;
 
-/// Time a broker's start, and look at it while it is idle
+/// Measure a broker's startup time and its idle resource use
 #[derive(Debug, Clone, Args)]
 pub(crate) struct StartLoad {
-    /// Our broker's binary [default: beside this program]
+    /// Path of the pillion binary [default: next to this program]
     #[arg(long)]
     pub(crate) pillion: Option<PathBuf>,
     /// Start Apache Kafka from KAFKA_HOME or KAFKA_CLASSPATH instead
     #[arg(long)]
     pub(crate) kafka: bool,
-    /// Seconds of idleness measured
+    /// Seconds to measure the idle broker
     #[arg(long, default_value_t = IDLE_SECONDS)]
     pub(crate) idle: f64,
-    /// Where its data goes, in a folder that is removed afterwards
+    /// Parent directory of the broker's data, which is removed afterwards
     #[arg(long, default_value = "target/bench")]
     pub(crate) directory: PathBuf,
 }

@@ -29,22 +29,22 @@ use crate::load::partitions::PartitionsLoad;
 use crate::server::{Durability, Kafka, Program};
 use crate::start;
 
-/// Measure our broker, and Apache Kafka beside it when KAFKA_HOME or KAFKA_CLASSPATH is set
+/// Measure pillion, and also Apache Kafka if KAFKA_HOME or KAFKA_CLASSPATH is set
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Suite {
-    /// One round of short loads
+    /// Run one round with short loads
     #[arg(long)]
     quick: bool,
-    /// Rounds [default: 3, with --quick 1]
+    /// Number of rounds [default: 3, or 1 with --quick]
     #[arg(long)]
     rounds: Option<usize>,
-    /// Only loads whose name contains this
+    /// Run only the loads whose name contains this text
     #[arg(long, default_value = "")]
     only: String,
-    /// Our broker's binary [default: beside this program]
+    /// Path of the pillion binary [default: next to this program]
     #[arg(long)]
     pillion: Option<PathBuf>,
-    /// Where data goes, in folders that are removed afterwards, and the JSON lines
+    /// Directory for the JSON results and for broker data, which is removed afterwards
     #[arg(long, default_value = "target/bench")]
     directory: PathBuf,
 }
@@ -175,15 +175,14 @@ fn machine(results: &Results, steal_percent: Option<f64>) -> String {
     let limit = |name: &str| results.median(Side::Machine, "limits", name).map_or_else(|| "–".to_owned(), number);
     let null = |load: &str, name: &str| results.median(Side::Null, load, name).map_or_else(|| "–".to_owned(), number);
     let (batches, single) = (names::null_batches(), names::single_record(Durability::Written, names::KIB));
-    let steal = steal_percent.map_or_else(String::new, |percent| {
-        format!("\n- the host took {} % of the processors' time away during the run", number(percent))
-    });
+    let steal = steal_percent
+        .map_or_else(String::new, |percent| format!("\n- CPU steal time was {} % during the run", number(percent)));
     format!(
         "Limits of this machine, same run (MB and GB are powers of ten, KiB of two):
 - fdatasync after an append of 4 KiB: p50 {} µs, over fallocated blocks {} µs; appends of 100 KiB, each synced: {} MB/s, over fallocated blocks {} MB/s, of 4 MiB {} MB/s
 - append of 100 KiB with CRC-32C to the page cache: {} MB/s, {} CPU s/GB; CRC-32C alone {} MB/s
-- loopback, 128 KiB a write: {} MB/s, {} + {} CPU s/GB; 1 KiB asked and 100 B answered between two threads: p50 {} µs
-- null broker: {} records/s in batches of 100 × 1 KiB, {} CPU s/GB; one record of 1 KiB a request: p50 {} µs, {} CPU µs each{steal}
+- loopback, 128 KiB per write: {} MB/s, {} + {} CPU s/GB; a 1 KiB request and a 100 B response between two threads: p50 {} µs
+- null broker: {} records/s in batches of 100 × 1 KiB, {} CPU s/GB; one record of 1 KiB per request: p50 {} µs, {} CPU µs each{steal}
 ",
         limit("fdatasync_4_kib_append_p50_us"),
         limit("fdatasync_4_kib_fallocated_p50_us"),

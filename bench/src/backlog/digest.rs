@@ -38,7 +38,7 @@ pub(super) fn compare(acknowledged: &[Digest], read: &[Digest]) -> Result<()> {
         })
         .collect();
     if !wrong.is_empty() || acknowledged.len() != read.len() {
-        bail!("what was read is not what was acknowledged:\n{}", wrong.join("\n"));
+        bail!("the records read differ from the records acknowledged:\n{}", wrong.join("\n"));
     }
     let records: u64 = read.iter().map(|digest| digest.records).sum();
     println!("{records} records acknowledged, {records} read; the checksums of all {} partitions agree.", read.len());

@@ -39,8 +39,8 @@ pub(super) struct Filling {
 impl Filling {
     /// Sends everything; answers what each partition has acknowledged.
     pub(super) fn run(self, address: &str) -> Result<Vec<Digest>> {
-        ensure!(self.partitions > 0, "one partition at least");
-        ensure!(self.shape.value_bytes >= MARK_BYTES, "records of {MARK_BYTES} bytes at least");
+        ensure!(self.partitions > 0, "at least one partition is required");
+        ensure!(self.shape.value_bytes >= MARK_BYTES, "records must have at least {MARK_BYTES} bytes");
         let threads: Vec<_> = (0..CONNECTIONS)
             .map(|connection| {
                 let own: Vec<i32> = (0..self.partitions).skip(connection).step_by(CONNECTIONS).collect();
@@ -130,15 +130,16 @@ impl Filler {
     fn take_answers(&mut self) -> Result<()> {
         let records = self.filling.shape.records;
         while let Some(frame) = self.incoming.next_frame() {
-            let answer = ProduceAnswer::parse(frame, self.filling.topic).context("an answer that is too short")?;
-            let (correlation_id, slot, checksum) = self.unanswered.pop_front().context("an answer too many")?;
+            let answer = ProduceAnswer::parse(frame, self.filling.topic).context("the response is too short")?;
+            let (correlation_id, slot, checksum) =
+                self.unanswered.pop_front().context("received more responses than requests")?;
             let partition = self.partitions[slot];
-            ensure!(answer.correlation_id == correlation_id, "answers came out of order");
+            ensure!(answer.correlation_id == correlation_id, "responses arrived out of order");
             ensure!(answer.error_code == 0, "partition {partition}: {}", error_name(answer.error_code));
             let expected = self.next_offsets[slot];
             ensure!(
                 answer.base_offset == expected,
-                "partition {partition}: offset {} in place of {expected}",
+                "partition {partition}: offset {} instead of {expected}",
                 answer.base_offset
             );
             self.next_offsets[slot] += i64::from(records);

@@ -42,7 +42,8 @@ impl Reading {
             stream.ask(wanted.into_iter(), LIMITS)?;
             stream.answer(|stream, part| {
                 let partition = usize::try_from(part.partition)?;
-                let next = next_offsets.get_mut(partition).context("a partition that was not asked for")?;
+                let next =
+                    next_offsets.get_mut(partition).context("the response has a partition that was not requested")?;
                 let mut left = part.records_bytes;
                 while let Some(taken) = take_batch(stream, left, next, &mut digests[partition])? {
                     left -= taken;
@@ -64,12 +65,12 @@ fn take_batch(stream: &mut FetchStream, left: usize, next: &mut i64, digest: &mu
     let header_bytes: [u8; HEADER_BYTES] = stream.take(HEADER_BYTES)?.try_into()?;
     let header = BatchHeader::parse(&header_bytes)?;
     let size = header.size();
-    ensure!(size <= BATCH_BYTES_MAX, "a batch of {size} bytes");
+    ensure!(size <= BATCH_BYTES_MAX, "invalid batch size of {size} bytes");
     if size > left {
         stream.drop_bytes(left - HEADER_BYTES)?;
         return Ok(None);
     }
-    ensure!(header.base_offset == *next, "a batch at offset {} in place of {next}", header.base_offset);
+    ensure!(header.base_offset == *next, "a batch at offset {} instead of {next}", header.base_offset);
     let records = stream.take(size - HEADER_BYTES)?;
     // From byte 21 on, which is where the checksum's own cover begins.
     let checksum = crc32c::crc32c_append(crc32c::crc32c(&header_bytes[21..]), records);

@@ -63,8 +63,8 @@ impl Consumer {
         };
         let mut response = self.connection.ask(&request, FETCH_VERSION)?;
         ensure!(response.error_code == 0, "Fetch: {}", error_name(response.error_code));
-        let topic = response.responses.pop().context("Fetch answered no topic")?;
-        let partition = topic.partitions.into_iter().next().context("Fetch answered no partition")?;
+        let topic = response.responses.pop().context("the Fetch response has no topic")?;
+        let partition = topic.partitions.into_iter().next().context("the Fetch response has no partition")?;
         ensure!(partition.error_code == 0, "{TOPIC}: {}", error_name(partition.error_code));
         self.take(partition, &mut each)
     }

@@ -39,7 +39,7 @@ impl Database {
     /// When there are no binaries, or it does not start.
     pub(super) fn start() -> Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
-        let server = runtime.block_on(Server::start_with(&SETTINGS)).context("cannot start a Postgres")?;
+        let server = runtime.block_on(Server::start_with(&SETTINGS)).context("cannot start PostgreSQL")?;
         let client = runtime.block_on(server.connect())?;
         let database = Self { runtime, server, client };
         database.execute(SCHEMA)?;
@@ -78,7 +78,7 @@ impl Database {
 
     /// The one value that a query answers, as text.
     pub(super) fn text(&self, query: &str) -> Result<String> {
-        self.maybe_text(query)?.with_context(|| format!("nothing was answered to {query}"))
+        self.maybe_text(query)?.with_context(|| format!("no result from {query}"))
     }
 
     /// The same, or `None` for no row or NULL.
@@ -135,7 +135,7 @@ impl Database {
             if let Some(answer) = ask()? {
                 return Ok(answer);
             }
-            ensure!(begun.elapsed() < WAIT_MAX, "waited {} s in vain for {what}", WAIT_MAX.as_secs());
+            ensure!(begun.elapsed() < WAIT_MAX, "timed out after {} s waiting for {what}", WAIT_MAX.as_secs());
             thread::sleep(pause);
         }
     }

@@ -43,7 +43,7 @@ pub(super) fn to_nowhere(database: &Database, backlog: &Backlog) -> Result<Figur
          WHERE slot_name = '{SLOT}' AND sent_lsn >= '{}'",
         backlog.end
     );
-    database.wait("the walsender to be at the end", LOOK, || {
+    database.wait("the walsender to reach the end of the WAL", LOOK, || {
         receiver.check_running()?;
         Ok(database.maybe_text(&sent)?.map(drop))
     })?;
@@ -76,12 +76,12 @@ pub(super) fn to_consumer(database: &Database, ways: &Ways, side: Side, backlog:
             last = Instant::now();
         } else {
             relay.check_running()?;
-            ensure!(last.elapsed() < SILENCE_MAX, "{rows} of {} rows came, then no more", backlog.rows);
+            ensure!(last.elapsed() < SILENCE_MAX, "only {rows} of {} rows arrived", backlog.rows);
         }
     }
     let time = begun.elapsed();
     let cpu = relay.cpu_time()?.saturating_sub(cpu);
-    let walsender_cpu = walsender.cpu_time().context("the walsender has gone")?.saturating_sub(walsender_cpu);
+    let walsender_cpu = walsender.cpu_time().context("the walsender exited")?.saturating_sub(walsender_cpu);
 
     let each = |cpu: Duration| cpu.as_secs_f64() * 1e6 / backlog.rows as f64;
     let mut figures = Figures::default();

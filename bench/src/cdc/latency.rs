@@ -61,7 +61,7 @@ pub(super) fn measure(database: &Database, ways: &Ways, side: Side, rate: u64, s
     let mut latencies = Latencies::default();
     for (number, committed) in writers.end(database)? {
         let received = received.get(&number);
-        ensure!(received.is_some(), "row {number} did not come");
+        ensure!(received.is_some(), "row {number} did not arrive");
         latencies.record(received.map_or(Duration::ZERO, |received| received.saturating_duration_since(committed)));
     }
     let mut figures = Figures::default();
@@ -111,7 +111,7 @@ fn receive(relay: &mut Relay<'_>, consumer: &mut Consumer, rows: u64) -> Result<
             last = Instant::now();
         } else {
             relay.check_running()?;
-            ensure!(last.elapsed() < SILENCE_MAX, "{} of {rows} rows came, then no more", received.len());
+            ensure!(last.elapsed() < SILENCE_MAX, "only {} of {rows} rows arrived", received.len());
         }
     }
     Ok(received)

@@ -68,7 +68,7 @@ pub(super) fn look(database: &mut Database, ways: &Ways, side: Side) -> Result<F
 fn wait_for_row(consumer: &mut Consumer) -> Result<()> {
     let begun = Instant::now();
     while consumer.poll(|_, _| Ok(()))? == 0 {
-        ensure!(begun.elapsed() < WAIT_MAX, "the row did not come");
+        ensure!(begun.elapsed() < WAIT_MAX, "the row did not arrive");
     }
     Ok(())
 }

@@ -36,7 +36,7 @@ impl Ways {
         debezium: Option<PathBuf>,
         delivery: Delivery,
     ) -> Result<Self> {
-        let Program::Pillion(binary) = &pillion else { bail!("not our binary") };
+        let Program::Pillion(binary) = &pillion else { bail!("the program is not a pillion binary") };
         let telemetry = Telemetry::default();
         Ok(Self { directory, pillion: binary.clone(), broker: pillion, kafka, debezium, delivery, telemetry })
     }
@@ -56,7 +56,7 @@ impl Ways {
     fn broker(&self, side: Side) -> Result<&Program> {
         match side {
             Side::Pillion => Ok(&self.broker),
-            _ => self.kafka.as_ref().context("there is no Kafka"),
+            _ => self.kafka.as_ref().context("Apache Kafka is not configured"),
         }
     }
 }

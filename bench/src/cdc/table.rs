@@ -9,9 +9,9 @@ use crate::suite::table::aligned;
 /// What is to be known before the table is read.
 pub(super) const FOOTNOTES: &str = "\
 Rows have 500 bytes of payload. Everything runs on this machine: Postgres, connector, broker and consumer, which reads
-committed records of a topic of one partition. Each broker is as it is by default: ours syncs before it acknowledges, Kafka
+committed records of a topic of one partition. Each broker has its default settings: pillion syncs before it acknowledges, Kafka
 does not. Walsender: pg_recvlogical to /dev/null. Rates count from when the walsender streams until the consumer has all
-rows, CPU is connector and broker, user and system. Latency counts from the answer to the commit.";
+rows, CPU is connector and broker, user and system. Latency counts from the commit's acknowledgement.";
 
 /// One figure of one load.
 struct Row {
@@ -22,7 +22,7 @@ struct Row {
 }
 
 const SIDES: [Side; 4] = [Side::Walsender, Side::Pillion, Side::Kafka, Side::Debezium];
-const HEAD: [&str; 6] = ["work", "walsender", "ours", "ours → Kafka", "Debezium → Kafka", "ours / walsender"];
+const HEAD: [&str; 6] = ["work", "walsender", "pillion", "pillion → Kafka", "Debezium → Kafka", "pillion / walsender"];
 
 /// The rows that something was measured for.
 pub(super) fn render(results: &Results) -> String {

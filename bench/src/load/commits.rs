@@ -20,7 +20,7 @@ const COMMIT_VERSION: i16 = 9;
 /// The member lives longer than any run without a heartbeat.
 const SESSION_TIMEOUT: Duration = Duration::from_mins(25);
 
-/// Commit one partition's offset, one commit after the other
+/// Commit one partition's offset repeatedly, one commit at a time
 #[derive(Debug, Clone, Args)]
 pub(crate) struct CommitsLoad {
     #[command(flatten)]
@@ -34,13 +34,13 @@ pub(crate) struct CommitsLoad {
     /// The group
     #[arg(long, default_value = "bench-commits")]
     pub(crate) group: String,
-    /// Stop after so many commits
+    /// Stop after this many commits
     #[arg(long, default_value_t = 5_000)]
     pub(crate) count: u64,
-    /// Stop after so many seconds, if that is earlier
+    /// Stop after this many seconds, if that comes first
     #[arg(long, default_value_t = 60.0)]
     pub(crate) seconds: f64,
-    /// Commits sent before, which are not measured
+    /// Number of warm-up commits, which are not measured
     #[arg(long, default_value_t = 500)]
     pub(crate) warmup: u64,
 }
@@ -106,7 +106,7 @@ impl CommitsLoad {
         };
         let response = member.connection().ask(&request, COMMIT_VERSION)?;
         let partition = response.topics.first().and_then(|topic| topic.partitions.first());
-        let code = partition.context("OffsetCommit answered nothing")?.error_code;
+        let code = partition.context("the OffsetCommit response is empty")?.error_code;
         ensure!(code == 0, "the commit of offset {offset}: {}", error_name(code));
         Ok(())
     }

@@ -13,12 +13,12 @@ use crate::figures::Figures;
 /// How long memory is given to settle.
 const SETTLE: Duration = Duration::from_secs(1);
 
-/// Open idle connections, and say what each costs
+/// Open idle connections and report the cost of each
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ConnectionsLoad {
     #[command(flatten)]
     pub(crate) target: Target,
-    /// Connections
+    /// Number of connections
     #[arg(long, default_value_t = 2_000)]
     pub(crate) count: usize,
 }
@@ -44,7 +44,7 @@ impl ConnectionsLoad {
         }
         // All of them must still be there.
         for (index, connection) in connections.iter_mut().enumerate() {
-            connection.greet().with_context(|| format!("connection {index} is gone"))?;
+            connection.greet().with_context(|| format!("connection {index} was closed"))?;
         }
         Ok(figures)
     }

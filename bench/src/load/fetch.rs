@@ -28,19 +28,19 @@ pub(crate) struct FetchLoad {
     /// The topic
     #[arg(long, default_value = "bench")]
     pub(crate) topic: String,
-    /// Bytes an answer at most, of one partition too
+    /// Maximum bytes per response and per partition
     #[arg(long, default_value_t = 1 << 20, value_name = "BYTES")]
     pub(crate) max_bytes: usize,
-    /// Connections; partitions are dealt out to them
+    /// Number of connections; the partitions are divided among them
     #[arg(long, default_value_t = 1)]
     pub(crate) connections: usize,
-    /// Stop after so many records
+    /// Stop after this many records
     #[arg(long, default_value_t = 1_000_000)]
     pub(crate) records: u64,
-    /// Stop after so many seconds, if that is earlier
+    /// Stop after this many seconds, if that comes first
     #[arg(long, default_value_t = 60.0)]
     pub(crate) seconds: f64,
-    /// Copy records to user space, as a client does, in place of dropping them in the kernel
+    /// Copy records to user space, as a client does, instead of dropping them in the kernel
     #[arg(long)]
     pub(crate) copy: bool,
 }
@@ -70,7 +70,7 @@ impl FetchLoad {
         let partitions = admin.partitions(&self.topic)?;
         let ends = admin.end_offsets(&self.topic, partitions)?;
         ensure!(ends.iter().all(|end| *end > 0), "{} has an empty partition: produce to it first", self.topic);
-        ensure!(self.connections > 0, "one connection at least");
+        ensure!(self.connections > 0, "at least one connection is required");
         let share = self.records.div_ceil(self.connections as u64);
         let meter = Meter::start(self.target.process())?;
         let threads: Vec<_> = (0..self.connections)
@@ -128,7 +128,7 @@ impl FetchLoad {
 
     fn take(&self, stream: &mut FetchStream, part: PartitionPart, places: &mut [Place], read: &mut Read) -> Result<()> {
         let place = places.iter_mut().find(|place| place.partition == part.partition);
-        let place = place.with_context(|| format!("partition {} was not asked for", part.partition))?;
+        let place = place.with_context(|| format!("partition {} was not requested", part.partition))?;
         place.high_watermark = part.high_watermark;
         if part.records_bytes < HEADER_BYTES {
             return stream.drop_bytes(part.records_bytes);
@@ -136,7 +136,7 @@ impl FetchLoad {
         let header = BatchHeader::parse(stream.take(HEADER_BYTES)?)?;
         ensure!(
             header.base_offset == place.next_offset,
-            "partition {}: a batch at offset {} in place of {}: batches of one size are needed",
+            "partition {}: a batch at offset {} instead of {}. All batches must have the same size",
             part.partition,
             header.base_offset,
             place.next_offset

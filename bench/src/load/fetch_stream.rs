@@ -97,7 +97,7 @@ impl FetchStream {
         self.left = 4;
         self.left = usize::try_from(self.int32()?)?;
         let correlation_id = self.int32()?;
-        ensure!(correlation_id == self.correlation_id, "fetch answers came out of order");
+        ensure!(correlation_id == self.correlation_id, "fetch responses arrived out of order");
         self.tagged_fields()?;
         self.drop_bytes(4)?; // Throttle time.
         let code = self.int16()?;
@@ -108,15 +108,18 @@ impl FetchStream {
             self.drop_bytes(name)?;
             for _ in 1..self.unsigned_varint()? {
                 let part = self.partition_part()?;
-                let behind = self.left.checked_sub(part.records_bytes).context("records beyond the answer's end")?;
+                let behind = self
+                    .left
+                    .checked_sub(part.records_bytes)
+                    .context("the records extend past the end of the response")?;
                 visit(self, part)?;
-                ensure!(self.left == behind, "the records were not taken as a whole");
+                ensure!(self.left == behind, "the records were not read completely");
                 self.tagged_fields()?;
             }
             self.tagged_fields()?;
         }
         self.tagged_fields()?;
-        ensure!(self.left == 0, "{} bytes behind the answer's end", self.left);
+        ensure!(self.left == 0, "{} bytes after the end of the response", self.left);
         Ok(())
     }
 
@@ -137,7 +140,7 @@ impl FetchStream {
 
     /// The next bytes of the answer.
     pub(crate) fn take(&mut self, length: usize) -> Result<&[u8]> {
-        self.left = self.left.checked_sub(length).context("an answer ends early")?;
+        self.left = self.left.checked_sub(length).context("the response is truncated")?;
         if self.end - self.begin < length {
             self.fill(length)?;
         }
@@ -147,7 +150,7 @@ impl FetchStream {
 
     /// Drops the next bytes of the answer, inside the kernel as far as they have not been read.
     pub(crate) fn drop_bytes(&mut self, length: usize) -> Result<()> {
-        self.left = self.left.checked_sub(length).context("an answer ends early")?;
+        self.left = self.left.checked_sub(length).context("the response is truncated")?;
         let read = length.min(self.end - self.begin);
         self.begin += read;
         socket::discard(&self.stream, length - read, &mut self.scratch)
@@ -200,7 +203,7 @@ impl FetchStream {
                 return Ok(value);
             }
         }
-        bail!("a number of more than five bytes")
+        bail!("a varint is longer than five bytes")
     }
 
     fn tagged_fields(&mut self) -> Result<()> {

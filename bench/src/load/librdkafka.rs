@@ -21,30 +21,30 @@ const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwx
 /// What the client does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Direction {
-    /// Writes records to a topic that it makes.
+    /// Create the topic and write records to it.
     Produce,
-    /// Reads them all.
+    /// Read all records of the topic.
     Consume,
 }
 
-/// Write or read records with kcat, and say what it costs the broker
+/// Write or read records with kcat and report the cost to the broker
 #[derive(Debug, Clone, Args)]
 pub(crate) struct LibrdkafkaLoad {
     #[command(flatten)]
     pub(crate) target: Target,
-    /// Which way
+    /// Whether to produce or consume
     #[arg(value_enum)]
     pub(crate) direction: Direction,
-    /// The topic; of one partition
+    /// The topic, which has one partition
     #[arg(long, default_value = "bench-librdkafka")]
     pub(crate) topic: String,
-    /// Bytes of a record's value
+    /// Size of each record's value in bytes
     #[arg(long, default_value_t = 1024)]
     pub(crate) record_size: usize,
-    /// Records
+    /// Number of records
     #[arg(long, default_value_t = 1_000_000)]
     pub(crate) records: u64,
-    /// The program
+    /// Path of the kcat binary
     #[arg(long, default_value = "kcat")]
     pub(crate) kcat: String,
 }
@@ -54,7 +54,10 @@ impl LibrdkafkaLoad {
     pub(crate) fn run(&self) -> Result<Figures> {
         let mut figures = Figures::default();
         if Command::new(&self.kcat).arg("-V").stdout(Stdio::null()).stderr(Stdio::null()).status().is_err() {
-            eprintln!("pillion-bench: no {}: librdkafka is not measured (Debian's package kcat has it)", self.kcat);
+            eprintln!(
+                "pillion-bench: {} was not found, so librdkafka is not measured. On Debian, install the kcat package",
+                self.kcat
+            );
             return Ok(figures);
         }
         let mut admin = Connection::open(&self.target.bootstrap)?;
@@ -69,7 +72,7 @@ impl LibrdkafkaLoad {
         }
         let used = meter.read()?;
         let written = admin.end_offsets(&self.topic, 1)?[0];
-        ensure!(written == i64::try_from(self.records)?, "{written} of {} records are there", self.records);
+        ensure!(written == i64::try_from(self.records)?, "only {written} of {} records were written", self.records);
         figures.add("records", self.records as f64);
         figures.add("records_per_s", self.records as f64 / used.time.as_secs_f64());
         if let Some(cpu) = used.server_cpu {
@@ -90,7 +93,7 @@ impl LibrdkafkaLoad {
             input.write_all(&line[..self.record_size])?;
             input.write_all(b"\n")?;
         }
-        drop(input.into_inner().context("kcat reads no more")?);
+        drop(input.into_inner().context("kcat stopped reading its input")?);
         let status = client.wait()?;
         ensure!(status.success(), "kcat ended with {status}");
         Ok(())
@@ -112,7 +115,7 @@ impl LibrdkafkaLoad {
         });
         let status = client.wait()?;
         ensure!(status.success(), "kcat ended with {status}");
-        let count = counting.join().map_err(|_| anyhow::anyhow!("the counting thread broke off"))??;
+        let count = counting.join().map_err(|_| anyhow::anyhow!("the counting thread panicked"))??;
         ensure!(count == self.records, "kcat read {count} of {} records", self.records);
         Ok(())
     }

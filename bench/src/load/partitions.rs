@@ -20,15 +20,15 @@ const PARTITIONS_A_TOPIC: u32 = 100;
 /// How long memory is given to settle.
 const SETTLE: Duration = Duration::from_secs(1);
 
-/// Make many partitions and write one record of 100 bytes to each
+/// Create many partitions and write one record of 100 bytes to each
 #[derive(Debug, Clone, Args)]
 pub(crate) struct PartitionsLoad {
     #[command(flatten)]
     pub(crate) target: Target,
-    /// What the topics' names begin with; each topic has 100 partitions
+    /// Prefix of the topic names; each topic has 100 partitions
     #[arg(long, default_value = "bench-partitions-")]
     pub(crate) topic_prefix: String,
-    /// Partitions; a multiple of 100
+    /// Number of partitions; a multiple of 100
     #[arg(long, default_value_t = 1_000)]
     pub(crate) count: u32,
 }
@@ -36,7 +36,10 @@ pub(crate) struct PartitionsLoad {
 impl PartitionsLoad {
     /// Runs it.
     pub(crate) fn run(&self) -> Result<Figures> {
-        ensure!(self.count > 0 && self.count.is_multiple_of(PARTITIONS_A_TOPIC), "a multiple of {PARTITIONS_A_TOPIC}");
+        ensure!(
+            self.count > 0 && self.count.is_multiple_of(PARTITIONS_A_TOPIC),
+            "the partition count must be a positive multiple of {PARTITIONS_A_TOPIC}"
+        );
         let server = self.target.process();
         let before = server.map(|server| server.own_bytes()).transpose()?;
         let mut connection = Connection::open(&self.target.bootstrap)?;
@@ -99,7 +102,7 @@ impl PartitionsLoad {
             }];
             let request = ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data, ..ProduceRequest::default() };
             let response = connection.ask(&request, PRODUCE_VERSION)?;
-            let answers = &response.responses.first().context("Produce answered nothing")?.partition_responses;
+            let answers = &response.responses.first().context("the Produce response is empty")?.partition_responses;
             let refused: Vec<_> = answers.iter().filter(|answer| answer.error_code != 0).collect();
             if let Some(refused) = refused.first().filter(|_| Instant::now() > deadline) {
                 bail!("{topic}-{}: {}", refused.index, error_name(refused.error_code));

@@ -36,34 +36,34 @@ pub(crate) struct ProduceLoad {
     /// Partitions of the topic
     #[arg(long, default_value_t = 1)]
     pub(crate) partitions: i32,
-    /// Bytes of a record's value
+    /// Size of each record's value in bytes
     #[arg(long, default_value_t = 1024, value_name = "BYTES")]
     pub(crate) record_size: usize,
-    /// Records a batch; a request carries one batch
+    /// Records per batch; each request carries one batch
     #[arg(long, default_value_t = 100)]
     pub(crate) batch_records: u32,
-    /// Requests in flight a connection
+    /// Requests in flight per connection
     #[arg(long, default_value_t = 5)]
     pub(crate) in_flight: usize,
-    /// Connections
+    /// Number of connections
     #[arg(long, default_value_t = 1)]
     pub(crate) connections: usize,
-    /// -1 (all), 1 or 0
+    /// Required acknowledgements: -1 (all), 1 or 0
     #[arg(long, default_value_t = -1, allow_negative_numbers = true)]
     pub(crate) acks: i16,
-    /// Stop after so many records
+    /// Stop after this many records
     #[arg(long, default_value_t = 1_000_000)]
     pub(crate) records: u64,
-    /// Stop after so many seconds, if that is earlier
+    /// Stop after this many seconds, if that comes first
     #[arg(long, default_value_t = 60.0)]
     pub(crate) seconds: f64,
-    /// Records sent before, which are not measured
+    /// Number of warm-up records, which are not measured
     #[arg(long, default_value_t = 0)]
     pub(crate) warmup: u64,
-    /// Records a second; 0 for as many as go
+    /// Records per second; 0 for no limit
     #[arg(long, default_value_t = 0.0)]
     pub(crate) rate: f64,
-    /// Give every record a traceparent, sampled in this share of them (from 0 to 1)
+    /// Add a traceparent header to every record and mark this fraction as sampled (from 0 to 1)
     #[arg(long, value_name = "SHARE")]
     pub(crate) traced: Option<f64>,
 }
@@ -81,8 +81,8 @@ struct Done {
 impl ProduceLoad {
     /// Runs it.
     pub(crate) fn run(&self) -> Result<Figures> {
-        ensure!(self.connections > 0 && self.in_flight > 0 && self.partitions > 0, "one of each at least");
-        ensure!(self.topic.len() <= 126, "a topic's name of up to 126 bytes");
+        ensure!(self.connections > 0 && self.in_flight > 0 && self.partitions > 0, "every count must be at least 1");
+        ensure!(self.topic.len() <= 126, "the topic name must have at most 126 bytes");
         let mut admin = Connection::open(&self.target.bootstrap)?;
         admin.greet()?;
         if self.create {

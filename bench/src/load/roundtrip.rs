@@ -23,7 +23,7 @@ use crate::socket::{self, Incoming, Outgoing};
 /// How long one long poll waits; it is repeated until the record comes.
 const LIMITS: FetchLimits = FetchLimits { bytes_max: 1 << 20, partition_bytes_max: 1 << 20, wait_ms_max: 1_000 };
 
-/// Time one record after the other, from its sending to a long poll's answer
+/// Measure end-to-end latency one record at a time, from sending to the long poll's response
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RoundtripLoad {
     #[command(flatten)]
@@ -34,19 +34,19 @@ pub(crate) struct RoundtripLoad {
     /// Create the topic first
     #[arg(long)]
     pub(crate) create: bool,
-    /// Bytes of a record's value
+    /// Size of each record's value in bytes
     #[arg(long, default_value_t = 1024, value_name = "BYTES")]
     pub(crate) record_size: usize,
-    /// Records
+    /// Number of records
     #[arg(long, default_value_t = 5_000)]
     pub(crate) count: u64,
-    /// Records sent before, which are not measured
+    /// Number of warm-up records, which are not measured
     #[arg(long, default_value_t = 500)]
     pub(crate) warmup: u64,
-    /// Records a second; 0 for one behind the other
+    /// Records per second; 0 to send them back to back
     #[arg(long, default_value_t = 0.0)]
     pub(crate) rate: f64,
-    /// Give every record a traceparent, sampled in this share of them (from 0 to 1)
+    /// Add a traceparent header to every record and mark this fraction as sampled (from 0 to 1)
     #[arg(long, value_name = "SHARE")]
     pub(crate) traced: Option<f64>,
 }
@@ -114,7 +114,7 @@ pub(crate) struct Times {
 impl RecordsWay {
     /// Connects; the batches, of one record each, go behind what partition 0 of the topic holds, with acks=all.
     pub(crate) fn open(address: &str, topic: &str, batches: &[Bytes]) -> Result<Self> {
-        ensure!(!batches.is_empty(), "one batch at least");
+        ensure!(!batches.is_empty(), "at least one batch is required");
         let next_offset = Connection::open(address)?.end_offsets(topic, 1)?[0];
         let frames = batches.iter().map(|batch| ProduceFrame::new(topic, 0, -1, batch)).collect::<Result<_>>()?;
         Ok(Self {
@@ -159,7 +159,11 @@ impl RecordsWay {
         self.consumer.answer(|stream, part| {
             if part.records_bytes >= HEADER_BYTES {
                 let header = BatchHeader::parse(stream.take(HEADER_BYTES)?)?;
-                ensure!(header.base_offset == next_offset, "offset {} came, not {next_offset}", header.base_offset);
+                ensure!(
+                    header.base_offset == next_offset,
+                    "received offset {} instead of {next_offset}",
+                    header.base_offset
+                );
                 found = true;
                 return stream.copy_bytes(part.records_bytes - HEADER_BYTES);
             }
@@ -171,7 +175,7 @@ impl RecordsWay {
     fn take_acknowledgement(&mut self) -> Result<()> {
         loop {
             if let Some(frame) = self.incoming.next_frame() {
-                let answer = ProduceAnswer::parse(frame, &self.topic).context("an answer that is too short")?;
+                let answer = ProduceAnswer::parse(frame, &self.topic).context("the response is too short")?;
                 ensure!(answer.error_code == 0, "the record: {}", error_name(answer.error_code));
                 ensure!(answer.base_offset == self.next_offset, "the record has offset {}", answer.base_offset);
                 return Ok(());

@@ -35,28 +35,28 @@ pub(crate) struct TransactionsLoad {
     /// Partitions of the topic; each producer writes to one
     #[arg(long, default_value_t = 1)]
     pub(crate) partitions: i32,
-    /// Producers at once, each on a connection of its own
+    /// Number of concurrent producers, each with its own connection
     #[arg(long, default_value_t = 1)]
     pub(crate) producers: usize,
-    /// Records a transaction, in one batch
+    /// Records per transaction, in one batch
     #[arg(long, default_value_t = 1)]
     pub(crate) records: u32,
-    /// Bytes of a record's value
+    /// Size of each record's value in bytes
     #[arg(long, default_value_t = 1024, value_name = "BYTES")]
     pub(crate) record_size: usize,
     /// Add partitions before producing, as clients did before KIP-890
     #[arg(long)]
     pub(crate) older_protocol: bool,
-    /// Milliseconds between two transactions of a producer, which do not count as theirs
+    /// Pause in milliseconds between a producer's transactions; not counted in their latency
     #[arg(long, default_value_t = 0)]
     pub(crate) pause_ms: u64,
-    /// Stop after so many transactions
+    /// Stop after this many transactions
     #[arg(long, default_value_t = 5_000)]
     pub(crate) count: u64,
-    /// Stop after so many seconds, if that is earlier
+    /// Stop after this many seconds, if that comes first
     #[arg(long, default_value_t = 60.0)]
     pub(crate) seconds: f64,
-    /// Transactions before, which are not measured
+    /// Number of warm-up transactions, which are not measured
     #[arg(long, default_value_t = 100)]
     pub(crate) warmup: u64,
 }
@@ -74,7 +74,7 @@ struct Done {
 impl TransactionsLoad {
     /// Runs it.
     pub(crate) fn run(&self) -> Result<Figures> {
-        ensure!(self.producers > 0 && self.records > 0 && self.partitions > 0, "one of each at least");
+        ensure!(self.producers > 0 && self.records > 0 && self.partitions > 0, "every count must be at least 1");
         raise_descriptors();
         let mut admin = Connection::open(&self.target.bootstrap)?;
         admin.greet()?;

@@ -39,7 +39,7 @@ impl Kafka {
         if let Some(home) = set("KAFKA_HOME") {
             let home = std::path::absolute(home)?;
             let script = home.join("bin/kafka-server-start.sh");
-            ensure!(script.is_file(), "KAFKA_HOME: {} is not there", script.display());
+            ensure!(script.is_file(), "KAFKA_HOME: {} does not exist", script.display());
             return Ok(Some(Self::Home(home)));
         }
         Ok(set("KAFKA_CLASSPATH").map(Self::Classpath))

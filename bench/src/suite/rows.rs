@@ -11,10 +11,10 @@ use crate::server::Durability::{Synced, Written};
 
 /// What is to be known before the table is read.
 pub(super) const FOOTNOTES: &str = "\
-Written: acknowledged once in the page cache (Kafka's default, ours with log.durability=async). Synced: acknowledged
-once on disk (Kafka with log.flush.interval.messages=1, for its internal topics too; ours by default). Initial delay 0:
-group.initial.rebalance.delay.ms, which is 3,000 by default in Kafka and 0 in ours. acks=all, 5 requests in flight on 1
-connection unless said. Before anything is measured each broker is kept busy for some seconds, and before each load for
+Written: acknowledged once in the page cache (Kafka's default, pillion with log.durability=async). Synced: acknowledged
+once on disk (Kafka with log.flush.interval.messages=1, for its internal topics too; pillion by default). Initial delay 0:
+group.initial.rebalance.delay.ms, which is 3,000 by default in Kafka and 0 in pillion. acks=all, 5 requests in flight on 1
+connection unless stated. Before anything is measured each broker is kept busy for some seconds, and before each load for
 some records. CPU is the broker's, user and system; s/GB are seconds for 10⁹ bytes of record batches, through librdkafka
 (kcat with its defaults) of values. For both brokers the memory that a load's page cache will take is touched beforehand.";
 

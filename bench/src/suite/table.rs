@@ -4,7 +4,7 @@ use super::results::{Results, Side};
 use super::rows::Row;
 use crate::figures::number;
 
-const HEAD: [&str; 4] = ["work", "ours", "Kafka", "ratio"];
+const HEAD: [&str; 4] = ["work", "pillion", "Kafka", "ratio"];
 
 /// The rows that were measured for our broker.
 pub(super) fn render(rows: &[Row], results: &Results) -> String {

@@ -221,8 +221,8 @@ BEGIN
   IF NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = {slot}) THEN
     IF NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_name = model
                    AND (noted = {note} || confirmed_flush_lsn OR starts_with(noted, {note}) IS NOT TRUE)) THEN
-      RAISE EXCEPTION 'slot % was not made: its two statements need one session, and nobody else''s between', {slot}
-        USING HINT = 'Run both again.';
+      RAISE EXCEPTION 'slot % was not created: its two statements must run in the same session, with no other setup in between', {slot}
+        USING HINT = 'Run both again in one session.';
     END IF;
     PERFORM pg_copy_logical_replication_slot(model, {slot}, false);
   END IF;

@@ -116,7 +116,7 @@ impl Crew {
                 self.join_threads()?;
             }
             if Instant::now() > deadline {
-                bail!("{} has not settled in {} s", self.group.name, SETTLE_WAIT_MAX.as_secs());
+                bail!("{} did not become stable within {} s", self.group.name, SETTLE_WAIT_MAX.as_secs());
             }
             thread::sleep(LOOK);
         }

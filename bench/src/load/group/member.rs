@@ -133,7 +133,7 @@ impl Member {
             self.share = share;
             return Ok(has_lost);
         }
-        bail!("a member of {} found no generation to be in", self.group.name)
+        bail!("a member of {} could not join a generation", self.group.name)
     }
 
     /// One JoinGroup; `None` when it is to be repeated.
@@ -266,7 +266,7 @@ impl Member {
     }
 
     fn read_share(&self, assignment: &Bytes) -> Result<Vec<i32>> {
-        ensure!(!assignment.is_empty(), "{} has no share for its member {}", self.group.name, self.id);
+        ensure!(!assignment.is_empty(), "{} has no assignment for its member {}", self.group.name, self.id);
         let (_, assignment): (_, ConsumerProtocolAssignment) = decode_versioned(assignment)?;
         Ok(flat(assignment.assigned_partitions))
     }

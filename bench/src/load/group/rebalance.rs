@@ -20,12 +20,12 @@ use crate::load::Target;
 /// Partitions shared out.
 const PARTITIONS: i32 = 6;
 
-/// Time a third member's coming until all three have their new shares
+/// Time a rebalance, from a third member joining until all three have their new assignments
 #[derive(Debug, Clone, Args)]
 pub(crate) struct GroupRebalanceLoad {
     #[command(flatten)]
     pub(crate) target: Target,
-    /// What the groups' names begin with
+    /// Prefix of the group names
     #[arg(long, default_value = "bench-rebalance")]
     pub(crate) group_prefix: String,
     /// Milliseconds between a member's heartbeats
@@ -34,7 +34,7 @@ pub(crate) struct GroupRebalanceLoad {
     /// Keep partitions during the rebalance (cooperative)
     #[arg(long)]
     pub(crate) cooperative: bool,
-    /// Groups to which a third member comes
+    /// Number of groups to rebalance
     #[arg(long, default_value_t = 3)]
     pub(crate) count: usize,
 }
@@ -42,7 +42,10 @@ pub(crate) struct GroupRebalanceLoad {
 impl GroupRebalanceLoad {
     /// Runs it.
     pub(crate) fn run(&self) -> Result<Figures> {
-        ensure!(self.count > 0 && self.heartbeat_ms > 0, "one group and one millisecond at least");
+        ensure!(
+            self.count > 0 && self.heartbeat_ms > 0,
+            "the number of groups and the heartbeat interval must be at least 1"
+        );
         let heartbeat = Duration::from_millis(self.heartbeat_ms);
         let mut times = Latencies::default();
         for number in 0..self.count {
@@ -77,7 +80,7 @@ impl GroupRebalanceLoad {
         let since = Instant::now();
         crew.add(third)?;
         let settled = crew.wait_until_settled()?;
-        ensure!(settled.generation > before.generation, "generation {} again", settled.generation);
+        ensure!(settled.generation > before.generation, "generation {} was repeated", settled.generation);
         crew.leave()?;
         Ok(settled.at - since)
     }

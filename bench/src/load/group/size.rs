@@ -21,21 +21,21 @@ const SETTLE: Duration = Duration::from_secs(1);
 /// Idle processor time is told for so many seconds.
 const IDLE_SECONDS: f64 = 10.0;
 
-/// Let many members join one group at once, then heartbeat, then be silent
+/// Measure many members that join one group at once, send heartbeats, then stay idle
 #[derive(Debug, Clone, Args)]
 pub(crate) struct GroupSizeLoad {
     #[command(flatten)]
     pub(crate) target: Target,
-    /// What the group's name begins with
+    /// Prefix of the group name
     #[arg(long, default_value = "bench-size")]
     pub(crate) group_prefix: String,
-    /// Members, each on a connection of its own
+    /// Number of members, each with its own connection
     #[arg(long, default_value_t = 1_000)]
     pub(crate) members: usize,
     /// Milliseconds between a member's heartbeats
     #[arg(long, default_value_t = 3_000)]
     pub(crate) heartbeat_ms: u64,
-    /// Seconds of heartbeats, and then of silence, that are measured; less than the session's 45
+    /// Seconds to measure with heartbeats, and again without; must be less than 40
     #[arg(long, default_value_t = IDLE_SECONDS)]
     pub(crate) idle: f64,
 }
@@ -43,8 +43,11 @@ pub(crate) struct GroupSizeLoad {
 impl GroupSizeLoad {
     /// Runs it.
     pub(crate) fn run(&self) -> Result<Figures> {
-        ensure!(self.members > 0 && self.heartbeat_ms > 0, "one member and one millisecond at least");
-        ensure!(self.idle > 0.0 && self.idle < 40.0, "between 0 and 40 seconds of silence");
+        ensure!(
+            self.members > 0 && self.heartbeat_ms > 0,
+            "the number of members and the heartbeat interval must be at least 1"
+        );
+        ensure!(self.idle > 0.0 && self.idle < 40.0, "the idle time must be between 0 and 40 seconds");
         raise_descriptors();
         let heartbeat = Duration::from_millis(self.heartbeat_ms);
         let server = self.target.process();

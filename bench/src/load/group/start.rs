@@ -15,18 +15,18 @@ use crate::process::Meter;
 /// Partitions that the only member gets.
 const PARTITIONS: i32 = 6;
 
-/// Time the first member of a new group, again and again: connect, find the coordinator, join, sync
+/// Time the first member of a new group repeatedly: connect, find the coordinator, join, sync
 #[derive(Debug, Clone, Args)]
 pub(crate) struct GroupStartLoad {
     #[command(flatten)]
     pub(crate) target: Target,
-    /// What the groups' names begin with
+    /// Prefix of the group names
     #[arg(long, default_value = "bench-start")]
     pub(crate) group_prefix: String,
-    /// Groups
+    /// Number of groups
     #[arg(long, default_value_t = 20)]
     pub(crate) count: usize,
-    /// Groups before, which are not measured
+    /// Number of warm-up groups, which are not measured
     #[arg(long, default_value_t = 1)]
     pub(crate) warmup: usize,
 }
@@ -59,7 +59,11 @@ impl GroupStartLoad {
         let mut member = Member::open(&self.target.bootstrap, group)?;
         member.find_coordinator()?;
         member.enter()?;
-        ensure!(member.share().len() == PARTITIONS as usize, "the only member has {:?}", member.share());
+        ensure!(
+            member.share().len() == PARTITIONS as usize,
+            "the only member was not assigned every partition: it has {:?}",
+            member.share()
+        );
         Ok(member)
     }
 }

@@ -136,14 +136,18 @@ impl Pipeline {
         }
         let now = Instant::now();
         while let Some(frame) = self.incoming.next_frame() {
-            let answer = ProduceAnswer::parse(frame, &self.topic).context("an answer that is too short")?;
-            let asked = self.unanswered.pop_front().context("an answer that nobody asked for")?;
+            let answer = ProduceAnswer::parse(frame, &self.topic).context("the response is too short")?;
+            let asked = self.unanswered.pop_front().context("received a response without a request")?;
             let partition = self.partitions[asked.slot];
-            ensure!(answer.correlation_id == asked.correlation_id, "answers came out of order");
-            ensure!(answer.partition == partition, "an answer for partition {}", answer.partition);
+            ensure!(answer.correlation_id == asked.correlation_id, "responses arrived out of order");
+            ensure!(answer.partition == partition, "unexpected response for partition {}", answer.partition);
             ensure!(answer.error_code == 0, "partition {partition}: {}", error_name(answer.error_code));
             let last = &mut self.last_base_offsets[asked.slot];
-            ensure!(answer.base_offset > *last, "partition {partition}: base offset {} again", answer.base_offset);
+            ensure!(
+                answer.base_offset > *last,
+                "partition {partition}: base offset {} was repeated",
+                answer.base_offset
+            );
             *last = answer.base_offset;
             latencies.record(now.saturating_duration_since(asked.since));
         }
