@@ -16,13 +16,13 @@ mod peek;
 #[cfg(test)]
 mod tests;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, SystemTime};
 
-use opentelemetry::trace::SpanKind;
-use opentelemetry::{InstrumentationScope, KeyValue};
-use pillion_trace_context::telemetry::{self, DirectSpan, DirectSpans, DirectTracer, Parent, SpanTemplate};
+use opentelemetry::KeyValue;
+use opentelemetry::trace::{Link, Span, SpanBuilder, Status};
+use pillion_trace_context::telemetry::{self, Parent, RecordTracer, RecordTracerProvider};
 use pillion_trace_context::{TraceParent, conventions};
 use pillion_wire::records::BatchHeader;
 
@@ -30,26 +30,23 @@ use crate::config::{BrokerConfig, BrokerSpanMode, Durability};
 use crate::partition::{AppendError, Partition};
 use crate::storage::log::Appended;
 
-static SCOPE: LazyLock<InstrumentationScope> = LazyLock::new(|| conventions::scope("pillion"));
-
 /// Which batches get spans, and what makes them.
 pub(crate) struct BrokerSpans {
     /// A [`BrokerSpanMode`]; off where there is no tracer.
     mode: AtomicU8,
     slow_ms: AtomicU64,
     /// `None` where nothing is exported.
-    tracers: Option<Arc<Tracers>>,
+    tracer: Option<Arc<BatchTracer>>,
 }
 
-struct Tracers {
-    append: DirectTracer,
-    /// `None` with `log.durability=async`.
-    fsync: Option<DirectTracer>,
+struct BatchTracer {
+    spans: RecordTracer,
+    durability: Durability,
 }
 
 /// A batch that may get spans, before it is appended.
 pub(crate) struct Begun {
-    tracers: Arc<Tracers>,
+    tracer: Arc<BatchTracer>,
     since: Instant,
     /// Shorter times make no span.
     slower_than: Duration,
@@ -70,14 +67,15 @@ pub(crate) struct Written {
 impl BrokerSpans {
     /// As the settings say, by the process's tracer.
     pub(crate) fn new(config: &BrokerConfig) -> Self {
-        Self::by(config, telemetry::direct_spans())
+        Self::by(config, telemetry::record_tracer_provider())
     }
 
-    fn by(config: &BrokerConfig, spans: Option<&DirectSpans>) -> Self {
+    fn by(config: &BrokerConfig, provider: Option<&RecordTracerProvider>) -> Self {
+        let tracer = provider.map(|provider| provider.tracer(conventions::scope("pillion")));
         let spans = Self {
             mode: AtomicU8::new(BrokerSpanMode::Off as u8),
             slow_ms: AtomicU64::new(0),
-            tracers: spans.map(|spans| Arc::new(Tracers::new(spans, config.durability))),
+            tracer: tracer.map(|spans| Arc::new(BatchTracer { spans, durability: config.durability })),
         };
         spans.apply(config);
         spans
@@ -86,7 +84,7 @@ impl BrokerSpans {
     /// Takes over settings that have been changed.
     pub(crate) fn apply(&self, config: &BrokerConfig) {
         let wanted = config.span_mode;
-        if self.tracers.is_none() && wanted != BrokerSpanMode::Off {
+        if self.tracer.is_none() && wanted != BrokerSpanMode::Off {
             tracing::warn!(
                 "telemetry.broker.spans has no effect: no spans are exported; set OTEL_EXPORTER_OTLP_ENDPOINT"
             );
@@ -109,24 +107,9 @@ impl BrokerSpans {
         }
         let slow = Duration::from_millis(self.slow_ms.load(Ordering::Relaxed));
         let slower_than = if is_slow_mode { slow } else { Duration::ZERO };
-        let tracers = Arc::clone(self.tracers.as_ref()?);
+        let tracer = Arc::clone(self.tracer.as_ref()?);
         let (records, bytes) = (header.record_count, batch.len());
-        Some(Begun { tracers, since: Instant::now(), slower_than, contexts, records, bytes })
-    }
-}
-
-impl Tracers {
-    fn new(spans: &DirectSpans, durability: Durability) -> Self {
-        let tracer =
-            |name, attributes| spans.tracer(SpanTemplate { scope: &SCOPE, name, kind: SpanKind::Internal, attributes });
-        let attributes = vec![
-            KeyValue::new(conventions::MESSAGING_SYSTEM, conventions::KAFKA),
-            KeyValue::new(conventions::MESSAGING_OPERATION_NAME, conventions::BROKER_APPEND),
-        ];
-        Self {
-            append: tracer(conventions::BROKER_APPEND, attributes),
-            fsync: (durability == Durability::Sync).then(|| tracer(conventions::BROKER_FSYNC, Vec::new())),
-        }
+        Some(Begun { tracer, since: Instant::now(), slower_than, contexts, records, bytes })
     }
 }
 
@@ -163,17 +146,24 @@ impl Written {
         }
         let (topic, ended_at) = (partition.topic(), SystemTime::now());
         let begun_at = ended_at - took_in_all;
-        let Some((mut append, own)) = begun.tracers.append.start_decided(topic, begun.parent(), begun_at) else {
-            return;
-        };
-        append.link(&begun.contexts);
-        append.text(conventions::MESSAGING_DESTINATION_NAME, topic);
-        append.printed(conventions::MESSAGING_DESTINATION_PARTITION_ID, partition.index());
-        append.integer(conventions::MESSAGING_KAFKA_OFFSET, appended.base_offset);
-        append.integer(conventions::MESSAGING_BATCH_MESSAGE_COUNT, i64::from(begun.records));
-        append.integer(conventions::PILLION_BATCH_BYTES, i64::try_from(begun.bytes).unwrap_or(i64::MAX));
-        if let Some(fsync) = &begun.tracers.fsync
-            && let Some((sync, _)) = fsync.start_decided(topic, Parent::Local(own), begun_at + took)
+        let attributes = [
+            KeyValue::new(conventions::MESSAGING_SYSTEM, conventions::KAFKA),
+            KeyValue::new(conventions::MESSAGING_OPERATION_NAME, conventions::BROKER_APPEND),
+            KeyValue::new(conventions::MESSAGING_DESTINATION_NAME, topic.to_string()),
+            KeyValue::new(conventions::MESSAGING_DESTINATION_PARTITION_ID, partition.index().to_string()),
+            KeyValue::new(conventions::MESSAGING_KAFKA_OFFSET, appended.base_offset),
+            KeyValue::new(conventions::MESSAGING_BATCH_MESSAGE_COUNT, i64::from(begun.records)),
+            KeyValue::new(conventions::PILLION_BATCH_BYTES, i64::try_from(begun.bytes).unwrap_or(i64::MAX)),
+        ];
+        let links = begun.contexts.iter().map(|context| Link::with_context(context.to_span_context())).collect();
+        let span = |name: &str, at: SystemTime| SpanBuilder::from_name(format!("{name} {topic}")).with_start_time(at);
+        let append = span(conventions::BROKER_APPEND, begun_at).with_attributes(attributes).with_links(links);
+        let BatchTracer { spans, durability } = &*begun.tracer;
+        let Some(append) = spans.start_sampled(append, begun.parent()) else { return };
+        if *durability == Durability::Sync
+            && let Some(own) = TraceParent::from_span_context(append.span_context())
+            && let Some(sync) =
+                spans.start_sampled(span(conventions::BROKER_FSYNC, begun_at + took), Parent::Local(own))
         {
             end(sync, &result, ended_at);
         }
@@ -181,10 +171,10 @@ impl Written {
     }
 }
 
-fn end(mut span: DirectSpan, result: &Result<(), AppendError>, at: SystemTime) {
+fn end(mut span: impl Span, result: &Result<(), AppendError>, at: SystemTime) {
     if let Err(error) = result {
-        span.text(conventions::ERROR_TYPE, "sync_failed");
-        span.failed(&error.to_string());
+        span.set_attribute(KeyValue::new(conventions::ERROR_TYPE, "sync_failed"));
+        span.set_status(Status::error(error.to_string()));
     }
-    span.end_at(at);
+    span.end_with_timestamp(at);
 }

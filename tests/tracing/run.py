@@ -256,7 +256,7 @@ def check_without_collector(backend, pillion):
     wait_for("orders to end without a collector", lambda: sum(
         "OrderConfirmed" in line or "OrderCancelled" in line for line in list(demo.lines)[seen:]) >= len(placed))
     took = demo.stop()
-    warnings = sum("collector takes no spans" in line for line in demo.lines)
+    warnings = sum("cannot export spans" in line for line in demo.lines)
     print(f"without the collector {len(placed)} orders went through; the demo ended in {took:.1f} s, {warnings} warning")
     assert warnings <= 1, "one warning is enough:\n" + "".join(demo.lines)
 

@@ -5,6 +5,7 @@
 //! - [`Propagators`]: which headers the context is read from and written to, as `OTEL_PROPAGATORS` asks.
 //! - [`conventions`]: every span, attribute and metric name, in one place.
 //! - [`redact`]: removes credentials from URLs before they are shown.
+//! - [`http_client`]: HTTP requests with limits on time and size.
 //! - [`telemetry`]: logs on standard error and spans by OTLP, as the `OTEL_*` environment asks.
 //!
 //! Invariant: bytes from outside never panic, and never choose the size of an allocation beyond a named limit.
@@ -14,6 +15,7 @@
 mod b3;
 pub mod conventions;
 mod extraction;
+pub mod http_client;
 mod propagators;
 mod properties;
 pub mod redact;

@@ -1,19 +1,17 @@
 //! Telemetry of a program: log lines on standard error; spans, metrics and log records by OTLP, as the environment asks.
 //!
 //! ```text
-//! tracing span ── tracing-opentelemetry ──┐
-//!                                         ├─ SDK tracer ─┬─ export queue ─ export thread ─ OTLP ─ collector
-//! warm path ─ telemetry::tracer() ────────┘              │
-//! hot path ─ telemetry::direct_spans() ─ a span's bytes ─┘
-//! meter() ─ periodic reader ─ OTLP ─ collector (metrics, when asked for)
+//! tracing span ─ tracing-opentelemetry ─┐
+//! tracer() ─────────────────────────────┼─ backlog ─ SDK batch processor ─ OTLP exporter ─ collector
+//! record_tracer_provider() ─────────────┘
+//! meter() ─ SDK periodic reader ─ OTLP exporter ─ collector (if enabled)
 //! tracing event ─┬ log line ─ (log queue ─) standard error
-//!                ├ log record ─ export queue ─ export thread ─ OTLP ─ collector (when asked for)
-//!                └ recent warnings ─ whoever asks
+//!                ├ log record ─ backlog ─ SDK batch processor ─ OTLP exporter ─ collector (if enabled)
+//!                └ recent warnings
 //! ```
 //!
-//! Spans off the hot paths are `tracing` spans. A hot path takes [`tracer`] and starts OpenTelemetry spans itself, with
-//! the times it knows (`span_builder(…).with_start_time(…)`, `end_with_timestamp(…)`). The hottest, a span a row, takes
-//! [`direct_spans`], which leaves the SDK out.
+//! Most spans are `tracing` spans. Code that knows a span's start and end times uses [`tracer`]. Code that runs for every
+//! record uses [`record_tracer_provider`], whose tracers sample before they allocate.
 //!
 //! Without a collector (see [`TelemetrySettings::from_lookup`]) nothing is recorded: no thread, no connection, no queue;
 //! [`tracer`] answers `None` and messages keep the trace context they came with.
@@ -22,10 +20,11 @@
 //! cannot be delivered is dropped and counted.
 
 mod attribute_length;
+mod backlog;
+mod delivery;
+mod diagnostics;
 mod direct_span;
 mod escape;
-mod export_queue;
-mod export_thread;
 mod exporter;
 mod layers;
 mod log_line;
@@ -33,14 +32,12 @@ mod log_pipeline;
 mod log_queue;
 mod loggers;
 mod metric_pipeline;
-mod otlp_grpc;
-mod otlp_http;
 mod pipeline;
-mod protobuf;
 mod recent;
+mod record_tracer;
 mod repeats;
 mod settings;
-mod span_encoding;
+mod span_export;
 mod tls;
 
 use std::sync::OnceLock;
@@ -50,14 +47,16 @@ use opentelemetry_sdk::trace::SdkTracer;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-pub use direct_span::{DirectSpan, DirectSpans, DirectTracer, Parent, SpanTemplate};
-pub use export_queue::ExportCounts;
+pub use delivery::ExportCounts;
+#[allow(deprecated)]
+pub use direct_span::{DirectSpan, DirectSpans, DirectTracer, SpanTemplate};
 pub use log_pipeline::LogPipeline;
 pub use log_queue::{dropped_log_lines, flush_logs, queue_logs, write_stderr};
 pub use loggers::{LoggerChange, LoggerError, ROOT as ROOT_LOGGER, change_loggers, loggers};
 pub use metric_pipeline::MetricPipeline;
 pub use pipeline::{SHUTDOWN_LIMIT, SpanPipeline};
 pub use recent::{RecentWarning, recent_warnings};
+pub use record_tracer::{Parent, RecordTracer, RecordTracerProvider};
 pub use settings::{
     CollectorSettings, DEFAULT_ENDPOINT, ExportSettings, LogFormat, MetricSettings, Protocol, SamplerSetting,
     SettingsError, SpanLimits, TelemetrySettings, TlsSettings,
@@ -66,8 +65,9 @@ pub use settings::{
 /// The process's tracer, once [`init`] has started an export.
 static TRACER: OnceLock<SdkTracer> = OnceLock::new();
 
-/// What makes the spans of the hottest paths, once [`init`] has started an export.
-static DIRECT_SPANS: OnceLock<DirectSpans> = OnceLock::new();
+/// The process's provider of record tracers, once [`init`] has started an export.
+#[allow(deprecated)]
+static RECORD_TRACERS: OnceLock<DirectSpans> = OnceLock::new();
 
 /// The process's meter, once [`init`] has started an export of metrics.
 static METER: OnceLock<Meter> = OnceLock::new();
@@ -189,7 +189,8 @@ pub fn init_with(settings: &TelemetrySettings) -> Result<TelemetryGuard, Telemet
     }
     if let Some(pipeline) = &pipeline {
         TRACER.get_or_init(|| pipeline.tracer().clone());
-        DIRECT_SPANS.get_or_init(|| pipeline.direct().clone());
+        #[allow(deprecated)]
+        RECORD_TRACERS.get_or_init(|| pipeline.direct().clone());
         // Libraries that know only OpenTelemetry's API find the export here.
         opentelemetry::global::set_tracer_provider(pipeline.provider().clone());
         tracing::debug!(endpoint = crate::redact::url(pipeline.endpoint()), "spans are exported by OTLP");
@@ -229,9 +230,17 @@ pub fn tracer() -> Option<&'static SdkTracer> {
     TRACER.get()
 }
 
-/// What makes the spans of the hottest paths, or `None` where nothing is exported. One atomic load.
+/// The provider of tracers for individual records, or `None` if no spans are exported.
+#[allow(deprecated)]
+pub fn record_tracer_provider() -> Option<&'static RecordTracerProvider> {
+    RECORD_TRACERS.get().map(|spans| &spans.0)
+}
+
+/// The deprecated form of [`record_tracer_provider`].
+#[deprecated(note = "use record_tracer_provider")]
+#[allow(deprecated)]
 pub fn direct_spans() -> Option<&'static DirectSpans> {
-    DIRECT_SPANS.get()
+    RECORD_TRACERS.get()
 }
 
 /// The process's meter, or `None` where no metrics are exported: then nothing is measured.

@@ -33,12 +33,12 @@ fn batch_of(contexts: &[Option<&str>], compression: Compression) -> (BatchHeader
 
 struct Recorder {
     spans: BrokerSpans,
-    kept: DirectSpans,
+    kept: RecordTracerProvider,
 }
 
 impl Recorder {
     fn new(settings: &[(&str, &str)]) -> Self {
-        let kept = DirectSpans::kept(10, SamplerSetting::ParentBasedAlwaysOn, SpanLimits::DEFAULT);
+        let kept = RecordTracerProvider::in_memory(10, SamplerSetting::ParentBasedAlwaysOn, SpanLimits::DEFAULT);
         Self { spans: BrokerSpans::by(&config(settings), Some(&kept)), kept }
     }
 
@@ -57,7 +57,7 @@ impl Recorder {
         };
         partition.when_durable(appended.next_offset, Box::new(durable));
         told.recv().expect("it becomes durable");
-        let request = ExportTraceServiceRequest::decode(self.kept.unsent()).expect("OTLP");
+        let request = ExportTraceServiceRequest::decode(self.kept.take_encoded()).expect("OTLP");
         request
             .resource_spans
             .into_iter()

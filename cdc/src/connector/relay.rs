@@ -1,17 +1,17 @@
 //! The `outbox relay` span: from a row's commit to the broker's acknowledgement, child of the span the row was
 //! written in, parent of whatever the consumer does.
 //!
-//! A direct span, not one of `tracing` or the SDK: it is on the way of every row that carries a context. Where nothing is
-//! exported, and of traces that nobody records, no span is begun: the row's own context goes on unchanged.
+//! If nothing is exported or the trace is not sampled, no span is created and the record keeps the row's own context.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use opentelemetry::trace::SpanKind;
-use opentelemetry::{InstrumentationScope, KeyValue};
+use opentelemetry::KeyValue;
+use opentelemetry::trace::{Span as _, SpanBuilder, SpanKind, Status};
+use opentelemetry_sdk::trace::Span;
 use pillion_trace_context::conventions::{self, operation_type};
-use pillion_trace_context::telemetry::{self, DirectSpan, DirectSpans, DirectTracer, SpanTemplate};
+use pillion_trace_context::telemetry::{self, RecordTracer, RecordTracerProvider};
 
 use super::row::RowPosition;
 use crate::causes;
@@ -21,37 +21,39 @@ use crate::router::OutboxEvent;
 #[cfg(test)]
 mod tests;
 
-/// Whose spans these are.
-static SCOPE: LazyLock<InstrumentationScope> = LazyLock::new(|| conventions::scope("pillion-cdc"));
+/// The most attributes that a span gets in addition to the common ones.
+const ROW_ATTRIBUTES: usize = 10;
 
 /// Starts spans for one connector.
 pub(super) struct Relay {
     /// `None` where nothing is exported.
-    tracer: Option<DirectTracer>,
+    tracer: Option<RecordTracer>,
+    /// The attributes of every span.
+    common: Vec<KeyValue>,
 }
 
 /// A recorded row on its way: its span, which ends when this is dropped.
 pub(super) struct RelaySpan {
-    span: DirectSpan,
+    /// Boxed, because every row in flight has room for an `Option<RelaySpan>`.
+    span: Box<Span>,
     transaction_rows: Arc<AtomicU64>,
 }
 
 impl Relay {
     pub(super) fn new(client_id: &str, bootstrap_servers: &[String]) -> Relay {
         // Made once: what is exported is decided before any connector starts.
-        Relay::by(telemetry::direct_spans(), client_id, bootstrap_servers)
+        Relay::by(telemetry::record_tracer_provider(), client_id, bootstrap_servers)
     }
 
-    fn by(spans: Option<&DirectSpans>, client_id: &str, bootstrap_servers: &[String]) -> Relay {
-        let mut attributes = vec![
+    fn by(provider: Option<&RecordTracerProvider>, client_id: &str, bootstrap_servers: &[String]) -> Relay {
+        let mut common = vec![
             KeyValue::new(conventions::MESSAGING_SYSTEM, conventions::KAFKA),
             KeyValue::new(conventions::MESSAGING_OPERATION_NAME, "relay"),
             KeyValue::new(conventions::MESSAGING_OPERATION_TYPE, operation_type::SEND),
-            KeyValue::new(conventions::MESSAGING_CLIENT_ID, client_id.to_owned()),
+            KeyValue::new(conventions::MESSAGING_CLIENT_ID, Arc::<str>::from(client_id)),
         ];
-        attributes.extend(cluster(bootstrap_servers));
-        let (name, kind) = (conventions::OUTBOX_RELAY, SpanKind::Producer);
-        Relay { tracer: spans.map(|spans| spans.tracer(SpanTemplate { scope: &SCOPE, name, kind, attributes })) }
+        common.extend(cluster(bootstrap_servers));
+        Relay { tracer: provider.map(|provider| provider.tracer(conventions::scope("pillion-cdc"))), common }
     }
 
     /// Starts the span of a row that carries a context, and puts the span's context in its place. `None` where
@@ -64,30 +66,40 @@ impl Relay {
         transaction_rows: &Arc<AtomicU64>,
     ) -> Option<RelaySpan> {
         let commit_time = UNIX_EPOCH + Duration::from_micros(u64::try_from(commit_time_micros).unwrap_or(0));
-        let mut span = self.tracer.as_ref()?.start(event.trace.as_mut()?, commit_time)?;
+        let mut span = self.tracer.as_ref()?.start_child(event.trace.as_mut()?, || {
+            let mut attributes = Vec::with_capacity(self.common.len() + ROW_ATTRIBUTES);
+            attributes.extend_from_slice(&self.common);
+            let builder = SpanBuilder::from_name(conventions::OUTBOX_RELAY).with_kind(SpanKind::Producer);
+            builder.with_start_time(commit_time).with_attributes(attributes)
+        })?;
         describe(&mut span, event, position, commit_time);
-        Some(RelaySpan { span, transaction_rows: Arc::clone(transaction_rows) })
+        Some(RelaySpan { span: Box::new(span), transaction_rows: Arc::clone(transaction_rows) })
     }
 }
 
-fn describe(span: &mut DirectSpan, event: &OutboxEvent, position: &RowPosition, commit_time: SystemTime) {
+fn describe(span: &mut Span, event: &OutboxEvent, position: &RowPosition, commit_time: SystemTime) {
     let waited = SystemTime::now().duration_since(commit_time).unwrap_or_default();
-    span.text(conventions::MESSAGING_DESTINATION_NAME, &event.topic);
-    span.printed(conventions::PILLION_COMMIT_LSN, position.commit_lsn);
-    span.float(conventions::PILLION_WAL_WAIT_MS, waited.as_secs_f64() * 1000.0);
+    span.set_attributes([
+        KeyValue::new(conventions::MESSAGING_DESTINATION_NAME, Arc::clone(&event.topic)),
+        KeyValue::new(conventions::PILLION_COMMIT_LSN, position.commit_lsn.to_string()),
+        KeyValue::new(conventions::PILLION_WAL_WAIT_MS, waited.as_secs_f64() * 1000.0),
+    ]);
     if let Some(id) = text(position.id.as_deref()) {
-        span.text(conventions::MESSAGING_MESSAGE_ID, id);
+        span.set_attribute(KeyValue::new(conventions::MESSAGING_MESSAGE_ID, id.to_owned()));
     }
     if let Some(key) = text(event.key.as_deref()) {
-        span.text(conventions::MESSAGING_KAFKA_MESSAGE_KEY, key);
+        span.set_attribute(KeyValue::new(conventions::MESSAGING_KAFKA_MESSAGE_KEY, key.to_owned()));
     }
-    match &event.value {
+    let event_type = event.headers.iter().find(|header| matches!(&*header.key, "type" | "eventType"));
+    if let Some(name) = text(event_type.and_then(|header| header.value.as_deref())) {
+        span.set_attribute(KeyValue::new(conventions::PILLION_EVENT_TYPE, name.to_owned()));
+    }
+    span.set_attribute(match &event.value {
         Some(value) => {
-            let size = i64::try_from(value.len()).unwrap_or(i64::MAX);
-            span.integer(conventions::MESSAGING_MESSAGE_BODY_SIZE, size);
+            KeyValue::new(conventions::MESSAGING_MESSAGE_BODY_SIZE, i64::try_from(value.len()).unwrap_or(i64::MAX))
         }
-        None => span.boolean(conventions::MESSAGING_KAFKA_MESSAGE_TOMBSTONE, true),
-    }
+        None => KeyValue::new(conventions::MESSAGING_KAFKA_MESSAGE_TOMBSTONE, true),
+    });
 }
 
 impl RelaySpan {
@@ -95,16 +107,18 @@ impl RelaySpan {
     pub(super) fn delivered(mut self, delivered: &Delivered) {
         // How many rows its transaction had so far: the batch as the service wrote it.
         let rows = i64::try_from(self.transaction_rows.load(Ordering::Relaxed)).unwrap_or(i64::MAX);
-        self.span.printed(conventions::MESSAGING_DESTINATION_PARTITION_ID, delivered.partition);
-        self.span.integer(conventions::MESSAGING_KAFKA_OFFSET, delivered.offset);
-        self.span.integer(conventions::PILLION_TRANSACTION_ROWS, rows);
+        self.span.set_attributes([
+            KeyValue::new(conventions::MESSAGING_DESTINATION_PARTITION_ID, delivered.partition.to_string()),
+            KeyValue::new(conventions::MESSAGING_KAFKA_OFFSET, delivered.offset),
+            KeyValue::new(conventions::PILLION_TRANSACTION_ROWS, rows),
+        ]);
         self.span.end();
     }
 
     /// Ends the span of a record that was not stored.
     pub(super) fn failed(mut self, error: &PublishError) {
-        self.span.text(conventions::ERROR_TYPE, error.kind());
-        self.span.failed(&causes::text(error));
+        self.span.set_attribute(KeyValue::new(conventions::ERROR_TYPE, error.kind()));
+        self.span.set_status(Status::error(causes::text(error)));
         self.span.end();
     }
 }

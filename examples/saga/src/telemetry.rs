@@ -34,7 +34,8 @@ use collector::Collector;
 use measures::Measures;
 
 /// The log filter unless RUST_LOG gives one. What librdkafka logs by itself reaches the consumer as an error, too.
-const LOG_DEFAULT: &str = "info,librdkafka=off,rdkafka::client=off";
+/// Lost spans are reported by `drops`, so the SDK's own diagnostics are off.
+const LOG_DEFAULT: &str = "info,librdkafka=off,rdkafka::client=off,opentelemetry=off";
 
 /// Spans that may wait for the collector: a second's worth at full speed. The specification's 2,048 are one hiccup's.
 const QUEUE_DEFAULT: usize = 8192;

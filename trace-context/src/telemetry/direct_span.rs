@@ -1,319 +1,136 @@
-//! Spans for the hottest paths, written as OTLP's bytes while they happen.
-//!
-//! The SDK keeps a span's attributes as values, each with a place of its own in memory, and hands them to another thread
-//! to be encoded and freed there. At a span a row that costs as much as the row. Here a span is one buffer: what is known
-//! at its start is written at its start, what is known at its end is added, and the export only copies it. Sampler, limits
-//! and queue are the pipeline's, so that every `OTEL_*` variable means the same.
-//!
-//! Invariant: what is written is sampled, and ends once, at the latest when it is dropped.
+//! Deprecated wrappers over [`RecordTracer`] and the SDK's spans.
+
+#![allow(deprecated)]
 
 use std::fmt::Display;
-use std::io::Write as _;
-use std::sync::Arc;
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use opentelemetry::trace::SpanKind;
+use opentelemetry::trace::{Span as _, SpanBuilder, SpanKind, Status};
 use opentelemetry::{InstrumentationScope, KeyValue};
-use opentelemetry_sdk::Resource;
-use opentelemetry_sdk::trace::{IdGenerator, RandomIdGenerator, Sampler, SamplingDecision, ShouldSample};
+use opentelemetry_sdk::trace::Span;
 
-use super::attribute_length;
-use super::export_queue::ExportQueue;
-use super::protobuf::{delimited, fixed32, fixed64, message, number, tagged_fixed64, tagged_varint, text};
+use super::record_tracer::{Parent, RecordTracer, RecordTracerProvider};
 use super::settings::{SamplerSetting, SpanLimits};
-use super::span_encoding::{EndedSpan, SpanEncoder, key_value, kind, nanoseconds, span_flags};
 use crate::extraction::TraceContext;
-use crate::traceparent::{FLAG_SAMPLED, SpanId, TraceId, TraceParent};
+use crate::traceparent::TraceParent;
 
-/// Room made for a span at its start, in bytes: most need no more.
-const SPAN_BYTES: usize = 768;
-/// Field numbers of a span (opentelemetry/proto/trace/v1/trace.proto).
-const ATTRIBUTES: u32 = 9;
-const DROPPED_ATTRIBUTES: u32 = 10;
-const LINKS: u32 = 13;
-const DROPPED_LINKS: u32 = 14;
-
-/// An ended span.
-#[derive(Debug)]
-pub(super) struct DirectBytes {
-    pub(super) scope: &'static InstrumentationScope,
-    /// The fields of its message, without the message's own tag and length.
-    pub(super) bytes: Vec<u8>,
-}
-
-/// Makes tracers of direct spans.
+/// Creates [`DirectTracer`]s.
+#[deprecated(note = "use RecordTracerProvider")]
 #[derive(Debug, Clone)]
-pub struct DirectSpans {
-    queue: Arc<ExportQueue<EndedSpan>>,
-    sampler: SamplerSetting,
-    limits: SpanLimits,
-}
+pub struct DirectSpans(pub(super) RecordTracerProvider);
 
-/// What all spans of a direct tracer have in common.
+/// The properties that all spans of a [`DirectTracer`] share.
+#[deprecated(note = "use opentelemetry::trace::SpanBuilder")]
 #[derive(Debug)]
 pub struct SpanTemplate {
-    /// Whose spans they are.
+    /// The instrumentation scope.
     pub scope: &'static InstrumentationScope,
-    /// Their name.
+    /// The span name.
     pub name: &'static str,
-    /// Their kind.
+    /// The span kind.
     pub kind: SpanKind,
-    /// The attributes that each begins with.
+    /// The initial attributes.
     pub attributes: Vec<KeyValue>,
 }
 
-/// Starts spans of one template.
+/// Starts spans from one template.
+#[deprecated(note = "use RecordTracer")]
 #[derive(Debug)]
-pub struct DirectTracer(Arc<Template>);
-
-/// What a tracer's spans go by.
-#[derive(Debug)]
-struct Template {
-    spans: DirectSpans,
-    ids: RandomIdGenerator,
-    scope: &'static InstrumentationScope,
-    name: &'static str,
-    /// Kind and common attributes, encoded.
-    bytes: Vec<u8>,
-    /// How many attributes are in it, and how many the limit kept out.
-    attributes: (u32, u32),
+pub struct DirectTracer {
+    tracer: RecordTracer,
+    template: SpanBuilder,
 }
 
-/// What a span is part of.
-#[derive(Debug, Clone, Copy)]
-pub enum Parent {
-    /// Nothing: it begins a trace.
-    None,
-    /// A span of another process.
-    Remote(TraceParent),
-    /// A span of this one.
-    Local(TraceParent),
-}
-
-/// A span that is recorded. Ends when dropped.
+/// A recorded span. It ends when it is dropped.
+#[deprecated(note = "use opentelemetry_sdk::trace::Span")]
 #[derive(Debug)]
-pub struct DirectSpan {
-    template: Arc<Template>,
-    /// Empty once it has ended.
-    bytes: Vec<u8>,
-    /// Attributes written, and kept out by the limit.
-    attributes: (u32, u32),
-}
+pub struct DirectSpan(Span);
 
 impl DirectSpans {
-    pub(super) fn new(queue: Arc<ExportQueue<EndedSpan>>, sampler: SamplerSetting, limits: SpanLimits) -> Self {
-        Self { queue, sampler, limits }
-    }
-
-    /// Some whose spans wait, at most `spans_max` of them, until [`unsent`](Self::unsent) asks: for tests of whoever
-    /// makes them.
+    /// See [`RecordTracerProvider::in_memory`].
     pub fn kept(spans_max: usize, sampler: SamplerSetting, limits: SpanLimits) -> Self {
-        Self::new(Arc::new(ExportQueue::new(spans_max, spans_max)), sampler, limits)
+        Self(RecordTracerProvider::in_memory(spans_max, sampler, limits))
     }
 
-    /// What waits, as an `ExportTraceServiceRequest` without a resource.
+    /// See [`RecordTracerProvider::take_encoded`].
     pub fn unsent(&self) -> Bytes {
-        SpanEncoder::new(&Resource::builder_empty().build()).encode(&self.queue.take_batch())
+        self.0.take_encoded()
     }
 
-    /// A tracer of such spans.
-    pub fn tracer(&self, mut template: SpanTemplate) -> DirectTracer {
-        if let Some(characters) = self.limits.value_characters {
-            attribute_length::limit(&mut template.attributes, characters as usize);
-        }
-        let wanted = u32::try_from(template.attributes.len()).unwrap_or(u32::MAX);
-        let taken = wanted.min(self.limits.attributes);
-        let mut bytes = Vec::new();
-        number(&mut bytes, 6, kind(&template.kind));
-        for attribute in template.attributes.iter().take(taken as usize) {
-            key_value(&mut bytes, ATTRIBUTES, attribute.key.as_str(), &attribute.value);
-        }
-        DirectTracer(Arc::new(Template {
-            spans: self.clone(),
-            ids: RandomIdGenerator::default(),
-            scope: template.scope,
-            name: template.name,
-            bytes,
-            attributes: (taken, wanted - taken),
-        }))
-    }
-
-    fn is_recorded(&self, parent: &TraceParent) -> bool {
-        match self.sampler {
-            SamplerSetting::AlwaysOn => true,
-            SamplerSetting::AlwaysOff => false,
-            SamplerSetting::TraceIdRatio(ratio) => {
-                let sampler = Sampler::TraceIdRatioBased(ratio);
-                let result = sampler.should_sample(None, parent.trace_id.into(), "", &SpanKind::Internal, &[], &[]);
-                result.decision == SamplingDecision::RecordAndSample
-            }
-            SamplerSetting::ParentBasedAlwaysOn
-            | SamplerSetting::ParentBasedAlwaysOff
-            | SamplerSetting::ParentBasedTraceIdRatio(_) => parent.is_sampled(),
-        }
+    /// Creates a tracer for the template.
+    pub fn tracer(&self, template: SpanTemplate) -> DirectTracer {
+        let SpanTemplate { scope, name, kind, attributes } = template;
+        let template = SpanBuilder::from_name(name).with_kind(kind).with_attributes(attributes);
+        DirectTracer { tracer: self.0.tracer(scope.clone()), template }
     }
 }
 
 impl DirectTracer {
-    /// Starts a child of the span that `context` came from and puts the child in its place. `None` where it is not
-    /// recorded: `context` then goes on as it came if its trace is not sampled anyway, else as one that is not.
+    /// See [`RecordTracer::start_child`].
     pub fn start(&self, context: &mut TraceContext, at: SystemTime) -> Option<DirectSpan> {
-        let parent = context.traceparent;
-        let is_recorded = self.0.spans.is_recorded(&parent);
-        if !is_recorded && !parent.is_sampled() && self.0.spans.sampler.heeds_parents() {
-            return None;
-        }
-        // No id in 2^64 is all zeros.
-        let own_id = SpanId::from_bytes(self.0.ids.new_span_id().to_bytes()).unwrap_or(parent.parent_id);
-        context.traceparent = parent.child(own_id, is_recorded);
-        let tracestate = context.tracestate.as_ref().map(|state| state.as_str()).unwrap_or_default();
-        is_recorded.then(|| {
-            let mut span = self.begin(&context.traceparent, Parent::Remote(parent), at);
-            text(&mut span.bytes, 3, tracestate);
-            text(&mut span.bytes, 5, self.0.name);
-            span
-        })
+        self.tracer.start_child(context, || self.template.clone().with_start_time(at)).map(DirectSpan)
     }
 
-    /// Starts the span `{name} {destination}` whatever the sampler would say of it, for those who have decided already:
-    /// by a sampled record in a batch, or by how long something took. Answers it with its context; `None` with the
-    /// sampler `always_off`.
+    /// Starts the span `{name} {destination}` and returns it with its context. See [`RecordTracer::start_sampled`].
     pub fn start_decided(
         &self,
         destination: &str,
         parent: Parent,
         at: SystemTime,
     ) -> Option<(DirectSpan, TraceParent)> {
-        if self.0.spans.sampler == SamplerSetting::AlwaysOff {
-            return None;
-        }
-        let parent_id = SpanId::from_bytes(self.0.ids.new_span_id().to_bytes())?;
-        let own = match parent {
-            Parent::Remote(parent) | Parent::Local(parent) => parent.child(parent_id, true),
-            Parent::None => {
-                let trace_id = TraceId::from_bytes(self.0.ids.new_trace_id().to_bytes())?;
-                TraceParent { trace_id, parent_id, flags: FLAG_SAMPLED }
-            }
-        };
-        let mut span = self.begin(&own, parent, at);
-        message(&mut span.bytes, 5, |out| {
-            [self.0.name, " ", destination].iter().for_each(|part| out.extend_from_slice(part.as_bytes()));
-        });
-        Some((span, own))
+        let mut builder = self.template.clone().with_start_time(at);
+        builder.name = format!("{} {destination}", builder.name).into();
+        let span = self.tracer.start_sampled(builder, parent)?;
+        let context = TraceParent::from_span_context(span.span_context())?;
+        Some((DirectSpan(span), context))
     }
-
-    fn begin(&self, own: &TraceParent, parent: Parent, at: SystemTime) -> DirectSpan {
-        let mut bytes = Vec::with_capacity(SPAN_BYTES);
-        ids(&mut bytes, own);
-        if let Parent::Remote(parent) | Parent::Local(parent) = parent {
-            delimited(&mut bytes, 4, &parent.parent_id.to_bytes());
-        }
-        fixed32(&mut bytes, 16, span_flags(own.flags, matches!(parent, Parent::Remote(_))));
-        fixed64(&mut bytes, 7, nanoseconds(at));
-        bytes.extend_from_slice(&self.0.bytes);
-        DirectSpan { template: Arc::clone(&self.0), bytes, attributes: self.0.attributes }
-    }
-}
-
-/// The first two fields of a span, and of a link.
-fn ids(out: &mut Vec<u8>, context: &TraceParent) {
-    delimited(out, 1, &context.trace_id.to_bytes());
-    delimited(out, 2, &context.parent_id.to_bytes());
 }
 
 impl DirectSpan {
-    /// Adds a text.
+    /// Adds a string attribute.
     pub fn text(&mut self, key: &'static str, value: &str) {
-        let characters_max = self.template.spans.limits.value_characters;
-        let value = match characters_max.and_then(|characters| value.char_indices().nth(characters as usize)) {
-            Some((end, _)) => &value[..end],
-            None => value,
-        };
-        self.attribute(key, |out| delimited(out, 1, value.as_bytes()));
+        self.0.set_attribute(KeyValue::new(key, value.to_owned()));
     }
 
-    /// Adds what is printed, of which the first 100 bytes count.
+    /// Adds the first 100 bytes of the formatted value as a string attribute.
     pub fn printed(&mut self, key: &'static str, value: impl Display) {
-        let mut printed = [0; 100];
-        let mut free = &mut printed[..];
-        // Longer ones are cut.
-        let _ = write!(free, "{value}");
-        let length = 100 - free.len();
-        self.text(key, std::str::from_utf8(&printed[..length]).unwrap_or_default());
+        let text = value.to_string();
+        self.text(key, &text[..text.floor_char_boundary(100)]);
     }
 
-    /// Adds an integer.
+    /// Adds an integer attribute.
     pub fn integer(&mut self, key: &'static str, value: i64) {
-        self.attribute(key, |out| tagged_varint(out, 3, value.cast_unsigned()));
+        self.0.set_attribute(KeyValue::new(key, value));
     }
 
-    /// Adds a number.
+    /// Adds a floating-point attribute.
     pub fn float(&mut self, key: &'static str, value: f64) {
-        self.attribute(key, |out| tagged_fixed64(out, 4, value.to_bits()));
+        self.0.set_attribute(KeyValue::new(key, value));
     }
 
-    /// Adds a truth value.
+    /// Adds a boolean attribute.
     pub fn boolean(&mut self, key: &'static str, value: bool) {
-        self.attribute(key, |out| tagged_varint(out, 2, u64::from(value)));
+        self.0.set_attribute(KeyValue::new(key, value));
     }
 
-    /// Says that what it stands for failed; at most once.
+    /// Sets the status to error.
     pub fn failed(&mut self, description: &str) {
-        message(&mut self.bytes, 15, |out| {
-            text(out, 2, description);
-            number(out, 3, 2);
-        });
+        self.0.set_status(Status::error(description.to_owned()));
     }
 
-    /// Links it to spans of other processes, as many as the limit allows; at most once.
+    /// Links the span to spans of other processes, up to the link limit.
     pub fn link(&mut self, contexts: &[TraceParent]) {
-        let taken = contexts.len().min(self.template.spans.limits.links as usize);
-        for context in &contexts[..taken] {
-            message(&mut self.bytes, LINKS, |out| {
-                ids(out, context);
-                fixed32(out, 6, span_flags(context.flags, true));
-            });
-        }
-        number(&mut self.bytes, DROPPED_LINKS, (contexts.len() - taken) as u64);
+        contexts.iter().for_each(|context| self.0.add_link(context.to_span_context(), Vec::new()));
     }
 
-    /// Ends it now.
-    pub fn end(self) {}
+    /// Ends the span now.
+    pub fn end(mut self) {
+        self.0.end();
+    }
 
-    /// Ends it at a time that the caller knows.
+    /// Ends the span at the given time.
     pub fn end_at(mut self, at: SystemTime) {
-        self.export(at);
-    }
-
-    fn export(&mut self, ended_at: SystemTime) {
-        let mut bytes = std::mem::take(&mut self.bytes);
-        fixed64(&mut bytes, 8, nanoseconds(ended_at));
-        number(&mut bytes, DROPPED_ATTRIBUTES, self.attributes.1.into());
-        self.template.spans.queue.push(EndedSpan::Direct(DirectBytes { scope: self.template.scope, bytes }));
-    }
-
-    fn attribute(&mut self, key: &'static str, value: impl FnOnce(&mut Vec<u8>)) {
-        let (written, kept_out) = &mut self.attributes;
-        if *written >= self.template.spans.limits.attributes {
-            *kept_out += 1;
-            return;
-        }
-        *written += 1;
-        message(&mut self.bytes, ATTRIBUTES, |out| {
-            delimited(out, 1, key.as_bytes());
-            message(out, 2, value);
-        });
+        self.0.end_with_timestamp(at);
     }
 }
-
-impl Drop for DirectSpan {
-    fn drop(&mut self) {
-        if !self.bytes.is_empty() {
-            self.export(SystemTime::now());
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests;

@@ -1,98 +1,157 @@
-//! What carries spans to the collector: OTLP by gRPC, or by HTTP with protobuf. And how gRPC is set up for any signal.
+//! Configures the exporters of `opentelemetry-otlp` from our settings. The exporters encode, compress and retry.
+//!
+//! They also read the header variables of the process environment, with other rules than ours. Both transports therefore
+//! replace the headers of each request with the validated ones.
 
-use std::path::PathBuf;
+use std::io;
+use std::time::Duration;
 
-use opentelemetry_otlp::{Compression, WithExportConfig, WithTonicConfig};
-use opentelemetry_sdk::Resource;
-use tonic::metadata::{AsciiMetadataKey, MetadataMap};
+use bytes::Bytes;
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use http::{Request, Response, Uri};
+use opentelemetry_http::{HttpClient, HttpError, ResponseBodyTooLarge};
+use opentelemetry_otlp::{
+    Compression, ExporterBuildError, LogExporter, MetricExporter, RetryPolicy, SpanExporter, WithExportConfig,
+    WithHttpConfig, WithTonicConfig,
+};
+use tonic::metadata::MetadataMap;
 use tonic::transport::{Certificate, ClientTlsConfig, Identity};
 
-use super::TelemetryError;
-use super::export_thread::{Exported, Exporter};
-use super::otlp_grpc::OtlpGrpc;
-use super::otlp_http::OtlpHttp;
 use super::settings::{CollectorSettings, Protocol, TlsSettings};
-use super::span_encoding::{EndedSpan, SpanEncoder};
+use super::{TelemetryError, tls};
+use crate::http_client;
 
-/// gRPC's service and method (collector/trace/v1/trace_service.proto).
-const EXPORT_SPANS: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
+/// The largest HTTP response body accepted from a collector.
+const RESPONSE_BYTES_MAX: usize = 256 << 10;
 
-impl Exported for EndedSpan {
-    const NAME: &'static str = "spans";
-    const QUEUE_VARIABLE: &'static str = "OTEL_BSP_MAX_QUEUE_SIZE";
-    type Exporter = SpanExporter;
+/// Builds the span exporter. Like the other two, it must be built inside a tokio runtime and connects on first use.
+pub(super) fn spans(settings: &CollectorSettings) -> Result<SpanExporter, TelemetryError> {
+    let built = match settings.protocol {
+        Protocol::Grpc => over_grpc(SpanExporter::builder().with_tonic(), settings)?.build(),
+        Protocol::HttpProtobuf => over_http(SpanExporter::builder().with_http(), settings)?.build(),
+    };
+    built.map_err(|source| build_failed(settings, source))
 }
 
-/// The way of spans.
-#[derive(Debug)]
-pub(super) struct SpanExporter {
-    encoder: SpanEncoder,
-    way: Way,
+/// Builds the metric exporter.
+pub(super) fn metrics(settings: &CollectorSettings) -> Result<MetricExporter, TelemetryError> {
+    let built = match settings.protocol {
+        Protocol::Grpc => over_grpc(MetricExporter::builder().with_tonic(), settings)?.build(),
+        Protocol::HttpProtobuf => over_http(MetricExporter::builder().with_http(), settings)?.build(),
+    };
+    built.map_err(|source| build_failed(settings, source))
 }
 
-#[derive(Debug)]
-enum Way {
-    Grpc(OtlpGrpc),
-    Http(OtlpHttp),
+/// Builds the log exporter.
+pub(super) fn logs(settings: &CollectorSettings) -> Result<LogExporter, TelemetryError> {
+    let built = match settings.protocol {
+        Protocol::Grpc => over_grpc(LogExporter::builder().with_tonic(), settings)?.build(),
+        Protocol::HttpProtobuf => over_http(LogExporter::builder().with_http(), settings)?.build(),
+    };
+    built.map_err(|source| build_failed(settings, source))
 }
 
-impl Exporter<EndedSpan> for SpanExporter {
-    fn build(settings: &CollectorSettings, resource: &Resource) -> Result<Self, TelemetryError> {
-        let way = match settings.protocol {
-            Protocol::Grpc => Way::Grpc(OtlpGrpc::new(settings, EXPORT_SPANS)?),
-            Protocol::HttpProtobuf => Way::Http(OtlpHttp::new(settings)?),
-        };
-        Ok(Self { encoder: SpanEncoder::new(resource), way })
+fn build_failed(settings: &CollectorSettings, source: ExporterBuildError) -> TelemetryError {
+    TelemetryError::Exporter { endpoint: settings.endpoint.clone(), source }
+}
+
+/// Backs off from 100 ms to 5 s, with jitter. The request timeout ends the retries.
+fn retry_policy() -> RetryPolicy {
+    RetryPolicy::recommended().with_max_retries(usize::MAX).with_max_delay(Duration::from_secs(5))
+}
+
+fn with_endpoint<B: WithExportConfig>(builder: B, settings: &CollectorSettings) -> Result<B, TelemetryError> {
+    if !settings.endpoint.parse::<Uri>().is_ok_and(|uri| uri.host().is_some()) {
+        return Err(TelemetryError::Endpoint { endpoint: settings.endpoint.clone() });
     }
-
-    async fn export(&self, batch: Vec<EndedSpan>) -> Result<(), String> {
-        let message = self.encoder.encode(&batch);
-        drop(batch);
-        match &self.way {
-            Way::Grpc(collector) => collector.send(message).await,
-            Way::Http(collector) => collector.send_bytes(message).await,
-        }
-    }
+    Ok(builder.with_endpoint(&settings.endpoint).with_timeout(settings.timeout))
 }
 
-/// An exporter's builder, of any signal, with where and how to reach the collector by gRPC.
-pub(super) fn over_grpc<B: WithExportConfig + WithTonicConfig>(
+fn over_grpc<B: WithExportConfig + WithTonicConfig>(
     builder: B,
     settings: &CollectorSettings,
 ) -> Result<B, TelemetryError> {
-    let mut builder =
-        builder.with_endpoint(&settings.endpoint).with_timeout(settings.timeout).with_metadata(metadata(settings));
+    let metadata = MetadataMap::from_headers(headers(settings));
+    let set_headers = move |mut request: tonic::Request<()>| {
+        *request.metadata_mut() = metadata.clone();
+        Ok(request)
+    };
+    let mut builder = with_endpoint(builder, settings)?.with_retry_policy(retry_policy()).with_interceptor(set_headers);
     if settings.gzip {
         builder = builder.with_compression(Compression::Gzip);
     }
     if let Some(tls) = &settings.tls {
-        builder = builder.with_tls_config(tls_config(tls)?);
+        builder = builder.with_tls_config(grpc_tls(tls)?);
     }
     Ok(builder)
 }
 
-/// The headers of gRPC's requests.
-pub(super) fn metadata(settings: &CollectorSettings) -> MetadataMap {
-    let mut metadata = MetadataMap::new();
-    for (name, value) in &settings.headers {
-        // The settings hold only pairs that can be sent.
-        if let (Ok(name), Ok(value)) = (AsciiMetadataKey::from_bytes(name.as_bytes()), value.parse()) {
-            metadata.insert(name, value);
-        }
-    }
-    metadata
+fn over_http<B: WithExportConfig + WithHttpConfig>(
+    builder: B,
+    settings: &CollectorSettings,
+) -> Result<B, TelemetryError> {
+    let tls = settings.tls.as_ref().map(tls::client_config).transpose()?;
+    let client = http_client::client(tls)
+        .map_err(|error| build_failed(settings, ExporterBuildError::InternalFailure(error.to_string())))?;
+    let builder = with_endpoint(builder, settings)?
+        .with_protocol(opentelemetry_otlp::Protocol::HttpBinary)
+        .with_retry_policy(retry_policy())
+        .with_http_client(HttpTransport { client, headers: headers(settings), timeout: settings.timeout });
+    Ok(if settings.gzip { builder.with_compression(Compression::Gzip) } else { builder })
 }
 
-/// TLS of gRPC's connection.
-pub(super) fn tls_config(settings: &TlsSettings) -> Result<ClientTlsConfig, TelemetryError> {
-    let read = |path: &PathBuf| super::tls::read(path);
-    let mut config = ClientTlsConfig::new();
-    config = match &settings.certificate {
-        Some(path) => config.ca_certificate(Certificate::from_pem(read(path)?)),
-        None => config.with_native_roots(),
+fn headers(settings: &CollectorSettings) -> HeaderMap {
+    let header = |(name, value): &(String, String)| {
+        let mut value = HeaderValue::try_from(value).ok()?;
+        value.set_sensitive(true);
+        Some((HeaderName::try_from(name).ok()?, value))
     };
-    if let Some((certificate, key)) = &settings.client {
-        config = config.identity(Identity::from_pem(read(certificate)?, read(key)?));
+    let mut headers = HeaderMap::new();
+    // The last value of a repeated name wins.
+    for (name, value) in settings.headers.iter().filter_map(header) {
+        headers.insert(name, value);
     }
-    Ok(config)
+    headers
+}
+
+fn grpc_tls(settings: &TlsSettings) -> Result<ClientTlsConfig, TelemetryError> {
+    if *settings != TlsSettings::default() {
+        // tonic does not report which file is invalid.
+        tls::client_config(settings)?;
+    }
+    let config = match &settings.certificate {
+        Some(path) => ClientTlsConfig::new().ca_certificate(Certificate::from_pem(tls::read(path)?)),
+        None => ClientTlsConfig::new().with_native_roots(),
+    };
+    Ok(match &settings.client {
+        Some((certificate, key)) => config.identity(Identity::from_pem(tls::read(certificate)?, tls::read(key)?)),
+        None => config,
+    })
+}
+
+/// Sends an exporter's requests with pillion's HTTP client.
+#[derive(Debug)]
+struct HttpTransport {
+    client: reqwest::Client,
+    headers: HeaderMap,
+    timeout: Duration,
+}
+
+#[async_trait::async_trait]
+impl HttpClient for HttpTransport {
+    async fn send_bytes(&self, request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
+        let (head, body) = request.into_parts();
+        let mut headers = self.headers.clone();
+        for name in [CONTENT_TYPE, CONTENT_ENCODING] {
+            if let Some(value) = head.headers.get(&name) {
+                headers.insert(name, value.clone());
+            }
+        }
+        let request = self.client.post(head.uri.to_string()).headers(headers).body(body);
+        match http_client::send(request, self.timeout, RESPONSE_BYTES_MAX).await {
+            // The exporter retries every other error.
+            Err(error) if error.kind() == io::ErrorKind::FileTooLarge => Err(ResponseBodyTooLarge::new().into()),
+            result => Ok(result?),
+        }
+    }
 }

@@ -72,7 +72,7 @@ where
         .with_ansi(false)
         .event_format(LogLine::new(&settings.service_name, format).coloured(is_coloured))
         .with_writer(|| LogWriter)
-        .with_filter(filter);
+        .with_filter(filter.and(filter_fn(|metadata| !is_sdk_internal(metadata))));
     (layer, Box::new(replace), warning)
 }
 
@@ -89,6 +89,12 @@ where
     (bridge.with_filter(filter.and(is_ours)), Box::new(replace))
 }
 
+/// Whether an event is one of the OpenTelemetry crates' own diagnostics. They repeat what `delivery.rs` logs, once for
+/// every failed request and in terms of Rust types.
+pub(super) fn is_sdk_internal(metadata: &Metadata<'_>) -> bool {
+    metadata.target().starts_with("opentelemetry")
+}
+
 fn is_exported(metadata: &Metadata<'_>) -> bool {
     *metadata.level() <= tracing::Level::INFO
         && metadata.target() != LOG_CONTEXT
@@ -99,7 +105,7 @@ fn is_exported(metadata: &Metadata<'_>) -> bool {
 fn is_below_exporter(target: &str) -> bool {
     let crate_name = target.split("::").next().unwrap_or_default();
     UNEXPORTED_CRATES.iter().any(|unexported| {
-        crate_name.strip_prefix(unexported).is_some_and(|rest| rest.is_empty() || rest.starts_with('_'))
+        crate_name.strip_prefix(unexported).is_some_and(|rest| rest.is_empty() || rest.starts_with(['_', '-']))
     })
 }
 

@@ -33,9 +33,9 @@ use super::settings::LogFormat;
 use crate::traceparent::TraceParent;
 
 /// The most bytes of an event's message and fields together.
-const FIELDS_BYTES_MAX: usize = 10 << 10;
+pub(super) const FIELDS_BYTES_MAX: usize = 10 << 10;
 /// The most bytes of one field in JSON, and of the spans.
-const FIELD_BYTES_MAX: usize = 4 << 10;
+pub(super) const FIELD_BYTES_MAX: usize = 4 << 10;
 
 /// Formats events for one service.
 #[derive(Debug)]

@@ -1,32 +1,30 @@
 //! Log records and their way to the collector, when somebody asks for them.
 //!
 //! They are the lines of standard error, with the same filter, told by `opentelemetry-appender-tracing`, which takes
-//! trace and span from the current context. Queue and thread are like those of spans. What the export thread itself logs
-//! goes to standard error only.
+//! trace and span from the current context. Their text is masked and truncated like the printed lines. Messages about
+//! the export itself go to standard error only.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use opentelemetry::InstrumentationScope;
+use opentelemetry::logs::{AnyValue, LogRecord as _, Logger as _, LoggerProvider as _};
 use opentelemetry_appender_tracing::layer::OpenTelemetryTracingBridge;
-use opentelemetry_proto::tonic::collector::logs::v1::ExportLogsServiceRequest;
-use opentelemetry_proto::transform::common::tonic::ResourceAttributesWithSchema;
-use opentelemetry_proto::transform::logs::tonic::group_logs_by_resource_and_scope;
-use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::error::OTelSdkResult;
-use opentelemetry_sdk::logs::{LogBatch, LogExporter as _, LogProcessor, SdkLogRecord, SdkLogger, SdkLoggerProvider};
-
+use opentelemetry_sdk::logs::{
+    BatchConfigBuilder, BatchLogProcessor, LogBatch, LogExporter, LogProcessor, SdkLogRecord, SdkLogger,
+    SdkLoggerProvider,
+};
 use tracing_subscriber::Layer;
 use tracing_subscriber::registry::LookupSpan;
 
-use super::TelemetryError;
-use super::export_queue::{ExportCounts, ExportQueue};
-use super::export_thread::{ExportThread, Exported, Exporter};
-use super::exporter::over_grpc;
-use super::layers;
-use super::otlp_http::OtlpHttp;
+use super::backlog::Backlog;
+use super::delivery::{Delivery, ExportCounts};
+use super::escape::shorten;
+use super::log_line::{FIELD_BYTES_MAX, FIELDS_BYTES_MAX};
 use super::pipeline::{SHUTDOWN_LIMIT, resource};
-use super::settings::{CollectorSettings, Protocol, TelemetrySettings};
+use super::settings::TelemetrySettings;
+use super::{TelemetryError, exporter, layers};
 
 /// What makes log records of `tracing`'s events.
 pub(super) type Bridge = OpenTelemetryTracingBridge<SdkLoggerProvider, SdkLogger>;
@@ -35,21 +33,7 @@ pub(super) type Bridge = OpenTelemetryTracingBridge<SdkLoggerProvider, SdkLogger
 #[derive(Debug)]
 pub struct LogPipeline {
     provider: SdkLoggerProvider,
-    queue: Arc<ExportQueue<Logged>>,
-}
-
-/// A record on its way, and who wrote it. Boxed: it is large, and moved twice.
-#[derive(Debug)]
-pub(super) struct Logged(Box<(SdkLogRecord, InstrumentationScope)>);
-
-/// The export thread as the SDK's log processor.
-#[derive(Debug)]
-struct Processor(ExportThread<Logged>);
-
-/// The way of log records.
-pub(super) enum LogExporter {
-    Grpc(opentelemetry_otlp::LogExporter),
-    Http { collector: OtlpHttp, resource: Box<ResourceAttributesWithSchema> },
+    delivery: Arc<Delivery>,
 }
 
 impl LogPipeline {
@@ -59,11 +43,18 @@ impl LogPipeline {
     /// When the exporter refuses its settings, or no thread is to be had.
     pub fn start(settings: &TelemetrySettings) -> Result<Option<Self>, TelemetryError> {
         let Some(logs) = &settings.logs else { return Ok(None) };
-        let queue = Arc::new(ExportQueue::new(logs.queue_size, logs.batch_size));
-        let thread = ExportThread::start(Arc::clone(&queue), logs, &resource(settings))?;
-        // The resource is the exporter's.
-        let provider = SdkLoggerProvider::builder().with_log_processor(Processor(thread)).build();
-        Ok(Some(Self { provider, queue }))
+        let (delivery, mut otlp) = Delivery::start("log records", &logs.collector, exporter::logs)?;
+        otlp.set_resource(&resource(settings));
+        let backlog = Backlog::new(Arc::clone(&delivery), logs, "OTEL_BLRP_MAX_QUEUE_SIZE");
+        let config = BatchConfigBuilder::default()
+            .with_max_queue_size(logs.queue_size)
+            .with_max_export_batch_size(logs.batch_size)
+            .with_scheduled_delay(logs.schedule_delay);
+        let exporter = Exporter { otlp, backlog: Arc::clone(&backlog) };
+        let batches = BatchLogProcessor::builder(exporter).with_batch_config(config.build()).build();
+        let empty = SdkLoggerProvider::builder().build().logger("").create_log_record();
+        let provider = SdkLoggerProvider::builder().with_log_processor(Processor { batches, backlog, empty }).build();
+        Ok(Some(Self { provider, delivery }))
     }
 
     /// Makes every event a log record.
@@ -82,7 +73,7 @@ impl LogPipeline {
 
     /// Records delivered and dropped so far.
     pub fn counts(&self) -> ExportCounts {
-        self.queue.counts()
+        self.delivery.counts()
     }
 
     /// Sends what waits, for at most [`SHUTDOWN_LIMIT`], and ends the export thread. A second call does nothing.
@@ -99,47 +90,70 @@ impl Drop for LogPipeline {
     }
 }
 
+#[derive(Debug)]
+struct Processor {
+    batches: BatchLogProcessor,
+    backlog: Arc<Backlog>,
+    /// The SDK cannot change a record's attributes, so a masked record starts as a copy of this one.
+    empty: SdkLogRecord,
+}
+
+impl Processor {
+    fn masked(&self, record: &SdkLogRecord) -> SdkLogRecord {
+        let mut bytes_left = FIELDS_BYTES_MAX;
+        let mut mask = |value: &AnyValue| {
+            let AnyValue::String(text) = value else { return value.clone() };
+            let text = shorten(text.as_str(), bytes_left.min(FIELD_BYTES_MAX));
+            bytes_left = bytes_left.saturating_sub(text.len());
+            text.into()
+        };
+        let mut copy = self.empty.clone();
+        record.body().into_iter().for_each(|body| copy.set_body(mask(body)));
+        copy.add_attributes(record.attributes_iter().map(|(key, value)| (key.clone(), mask(value))));
+        record.event_name().into_iter().for_each(|name| copy.set_event_name(name));
+        record.target().into_iter().for_each(|target| copy.set_target(target.clone()));
+        record.observed_timestamp().into_iter().for_each(|time| copy.set_observed_timestamp(time));
+        record.severity_text().into_iter().for_each(|text| copy.set_severity_text(text));
+        record.severity_number().into_iter().for_each(|number| copy.set_severity_number(number));
+        if let Some(trace) = record.trace_context() {
+            copy.set_trace_context(trace.trace_id, trace.span_id, trace.trace_flags);
+        }
+        copy
+    }
+}
+
 impl LogProcessor for Processor {
     fn emit(&self, record: &mut SdkLogRecord, scope: &InstrumentationScope) {
-        self.0.queue().push(Logged(Box::new((record.clone(), scope.clone()))));
+        let mut record = self.masked(record);
+        if self.backlog.admit(text_bytes(&record)) {
+            self.batches.emit(&mut record, scope);
+        }
     }
 
     fn force_flush(&self) -> OTelSdkResult {
-        self.0.flush()
+        self.backlog.flush(|| self.batches.force_flush())
     }
 
     fn shutdown_with_timeout(&self, timeout: Duration) -> OTelSdkResult {
-        self.0.shut_down(timeout)
+        self.backlog.shut_down(timeout, || self.batches.shutdown_with_timeout(timeout))
     }
 }
 
-impl Exported for Logged {
-    const NAME: &'static str = "log records";
-    const QUEUE_VARIABLE: &'static str = "OTEL_BLRP_MAX_QUEUE_SIZE";
-    type Exporter = LogExporter;
+#[derive(Debug)]
+struct Exporter {
+    otlp: opentelemetry_otlp::LogExporter,
+    backlog: Arc<Backlog>,
 }
 
-impl Exporter<Logged> for LogExporter {
-    fn build(settings: &CollectorSettings, resource: &Resource) -> Result<Self, TelemetryError> {
-        if settings.protocol == Protocol::HttpProtobuf {
-            return Ok(Self::Http { collector: OtlpHttp::new(settings)?, resource: Box::new(resource.into()) });
-        }
-        let built = over_grpc(opentelemetry_otlp::LogExporter::builder().with_tonic(), settings)?.build();
-        let failed = |source| TelemetryError::Exporter { endpoint: settings.endpoint.clone(), source };
-        let mut exporter = built.map_err(failed)?;
-        exporter.set_resource(resource);
-        Ok(Self::Grpc(exporter))
+impl LogExporter for Exporter {
+    async fn export(&self, batch: LogBatch<'_>) -> OTelSdkResult {
+        let (items, bytes) = (batch.iter().count(), batch.iter().map(|(record, _)| text_bytes(record)).sum());
+        self.backlog.send(items, bytes, self.otlp.export(batch)).await;
+        Ok(())
     }
+}
 
-    async fn export(&self, batch: Vec<Logged>) -> Result<(), String> {
-        let records: Vec<_> = batch.iter().map(|Logged(logged)| (&logged.0, &logged.1)).collect();
-        let batch = LogBatch::new(&records);
-        match self {
-            Self::Grpc(exporter) => exporter.export(batch).await.map_err(|error| error.to_string()),
-            Self::Http { collector, resource } => {
-                let resource_logs = group_logs_by_resource_and_scope(&batch, resource);
-                collector.send(&ExportLogsServiceRequest { resource_logs }).await
-            }
-        }
-    }
+fn text_bytes(record: &SdkLogRecord) -> usize {
+    let values = record.attributes_iter().map(|(_, value)| value).chain(record.body());
+    values.map(|value| if let AnyValue::String(text) = value { text.as_str().len() } else { 0 }).sum()
 }

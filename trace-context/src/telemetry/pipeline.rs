@@ -3,25 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use opentelemetry::KeyValue;
 use opentelemetry::trace::TracerProvider;
-use opentelemetry::{Context, KeyValue};
 use opentelemetry_sdk::Resource;
-use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::resource::TelemetryResourceDetector;
-use opentelemetry_sdk::trace::{
-    Sampler, SdkTracer, SdkTracerProvider, Span, SpanData, SpanProcessor, TracerProviderBuilder,
-};
+use opentelemetry_sdk::trace::{Sampler, SdkTracer, SdkTracerProvider, SpanProcessor};
 use tracing_subscriber::Layer;
 use tracing_subscriber::registry::LookupSpan;
 
 use super::TelemetryError;
-use super::attribute_length;
+use super::delivery::{Delivery, ExportCounts};
+#[allow(deprecated)]
 use super::direct_span::DirectSpans;
-use super::export_queue::{ExportCounts, ExportQueue};
-use super::export_thread::ExportThread;
 use super::layers;
+use super::record_tracer::RecordTracerProvider;
 use super::settings::{SamplerSetting, SpanLimits, TelemetrySettings};
-use super::span_encoding::EndedSpan;
+use super::span_export::Processor;
 use crate::conventions::{self, SERVICE_NAME};
 
 /// Longest time a shutdown takes, the collector answering or not.
@@ -32,8 +29,10 @@ pub const SHUTDOWN_LIMIT: Duration = Duration::from_secs(1);
 pub struct SpanPipeline {
     provider: SdkTracerProvider,
     tracer: SdkTracer,
+    #[allow(deprecated)]
     direct: DirectSpans,
-    queue: Arc<ExportQueue<EndedSpan>>,
+    records: RecordTracerProvider,
+    delivery: Arc<Delivery>,
     endpoint: String,
 }
 
@@ -43,15 +42,13 @@ impl SpanPipeline {
         let Some(export) = &settings.export else {
             return Ok(None);
         };
-        let resource = resource(settings);
-        let queue = Arc::new(ExportQueue::new(export.queue_size, export.batch_size));
-        let thread = ExportThread::start(Arc::clone(&queue), export, &resource)?;
-        let processor = Export { thread, value_characters: settings.limits.value_characters };
-        let builder = SdkTracerProvider::builder().with_resource(resource).with_sampler(sampler(settings.sampler));
-        let provider = with_limits(builder, &settings.limits).with_span_processor(processor).build();
+        let (processor, delivery) = Processor::start(export, settings.limits, &resource(settings))?;
+        let records = RecordTracerProvider::new(processor.clone(), settings.sampler, &settings.limits);
+        let provider = provider(processor, sampler(settings.sampler), &settings.limits);
         let tracer = provider.tracer_with_scope(conventions::scope("pillion"));
-        let direct = DirectSpans::new(Arc::clone(&queue), settings.sampler, settings.limits);
-        Ok(Some(Self { provider, tracer, direct, queue, endpoint: export.collector.endpoint.clone() }))
+        #[allow(deprecated)]
+        let direct = DirectSpans(records.clone());
+        Ok(Some(Self { provider, tracer, direct, records, delivery, endpoint: export.collector.endpoint.clone() }))
     }
 
     /// Starts spans without `tracing`, with the times the caller knows.
@@ -59,7 +56,14 @@ impl SpanPipeline {
         &self.tracer
     }
 
-    /// What makes spans on hot paths, by the same sampler and limits.
+    /// The provider of tracers for individual records, with the same sampler and limits.
+    pub fn record_tracer_provider(&self) -> &RecordTracerProvider {
+        &self.records
+    }
+
+    /// The deprecated form of [`record_tracer_provider`](Self::record_tracer_provider).
+    #[deprecated(note = "use record_tracer_provider")]
+    #[allow(deprecated)]
     pub fn direct(&self) -> &DirectSpans {
         &self.direct
     }
@@ -85,7 +89,7 @@ impl SpanPipeline {
 
     /// Spans delivered and dropped so far.
     pub fn counts(&self) -> ExportCounts {
-        self.queue.counts()
+        self.delivery.counts()
     }
 
     /// Waits until the spans ended so far are delivered or dropped; false if that took longer than a request may
@@ -108,36 +112,6 @@ impl Drop for SpanPipeline {
     }
 }
 
-/// The export thread as the SDK's span processor.
-#[derive(Debug)]
-struct Export {
-    thread: ExportThread<EndedSpan>,
-    /// Longest text of an attribute, in characters.
-    value_characters: Option<u32>,
-}
-
-impl SpanProcessor for Export {
-    fn on_start(&self, _span: &mut Span, _context: &Context) {}
-
-    fn on_end(&self, mut span: SpanData) {
-        if !span.span_context.is_sampled() {
-            return;
-        }
-        if let Some(limit) = self.value_characters {
-            attribute_length::limit(&mut span.attributes, limit as usize);
-        }
-        self.thread.queue().push(EndedSpan::Recorded(Box::new(span)));
-    }
-
-    fn force_flush(&self) -> OTelSdkResult {
-        self.thread.flush()
-    }
-
-    fn shutdown_with_timeout(&self, timeout: Duration) -> OTelSdkResult {
-        self.thread.shut_down(timeout)
-    }
-}
-
 pub(super) fn resource(settings: &TelemetrySettings) -> Resource {
     let attributes = settings.resource_attributes.iter().map(|(key, value)| KeyValue::new(key.clone(), value.clone()));
     Resource::builder_empty()
@@ -147,13 +121,21 @@ pub(super) fn resource(settings: &TelemetrySettings) -> Resource {
         .build()
 }
 
-fn with_limits(builder: TracerProviderBuilder, limits: &SpanLimits) -> TracerProviderBuilder {
-    builder
+/// Builds a provider without a resource: the exporter has its own.
+pub(super) fn provider(
+    processor: impl SpanProcessor + 'static,
+    sampler: Sampler,
+    limits: &SpanLimits,
+) -> SdkTracerProvider {
+    SdkTracerProvider::builder()
+        .with_span_processor(processor)
+        .with_sampler(sampler)
         .with_max_attributes_per_span(limits.attributes)
         .with_max_events_per_span(limits.events)
         .with_max_links_per_span(limits.links)
         .with_max_attributes_per_event(limits.event_attributes)
         .with_max_attributes_per_link(limits.link_attributes)
+        .build()
 }
 
 fn sampler(setting: SamplerSetting) -> Sampler {

@@ -16,6 +16,7 @@ use tracing_subscriber::layer::Context;
 use tracing_subscriber::registry::LookupSpan;
 
 use super::escape::{escape, shorten};
+use super::layers::is_sdk_internal;
 
 /// Warnings kept.
 const KEPT_MAX: usize = 50;
@@ -51,7 +52,7 @@ where
 }
 
 fn is_wanted(metadata: &Metadata<'_>) -> bool {
-    *metadata.level() <= Level::WARN && metadata.is_event()
+    *metadata.level() <= Level::WARN && metadata.is_event() && !is_sdk_internal(metadata)
 }
 
 struct Recent;

@@ -207,11 +207,19 @@ fn export(environment: &mut Environment<'_>) -> ExportSettings {
     const DEFAULT_EXPORT_TIMEOUT: Duration = Duration::from_secs(30);
     const DEFAULT_QUEUE_SIZE: usize = 2048;
     const DEFAULT_BATCH_SIZE: usize = 512;
+    const QUEUE_WARNING_MIB: usize = 8;
 
     let mut collector = collector::read(environment, Signal::Traces);
     let export_timeout = environment.milliseconds("OTEL_BSP_EXPORT_TIMEOUT").unwrap_or(DEFAULT_EXPORT_TIMEOUT);
     collector.timeout = collector.timeout.min(export_timeout);
     let queue_size = environment.count("OTEL_BSP_MAX_QUEUE_SIZE").unwrap_or(DEFAULT_QUEUE_SIZE);
+    // The SDK allocates all slots of its queue at start.
+    let queue_mib = (queue_size * size_of::<opentelemetry_sdk::trace::SpanData>()) >> 20;
+    if queue_mib >= QUEUE_WARNING_MIB {
+        environment.warn(format!(
+            "OTEL_BSP_MAX_QUEUE_SIZE={queue_size} allocates {queue_mib} MiB at start; lower it if memory is limited"
+        ));
+    }
     let batch_size = environment.count("OTEL_BSP_MAX_EXPORT_BATCH_SIZE").unwrap_or(DEFAULT_BATCH_SIZE);
     let schedule_delay = environment.milliseconds("OTEL_BSP_SCHEDULE_DELAY").unwrap_or(DEFAULT_SCHEDULE_DELAY);
     ExportSettings { collector, queue_size, batch_size: batch_size.min(queue_size), schedule_delay }

@@ -1,12 +1,16 @@
 //! An OTLP gRPC receiver inside the test process: keeps what it is sent, and lets tests wait for it.
 
+use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{TraceService, TraceServiceServer};
-use opentelemetry_proto::tonic::collector::trace::v1::{ExportTraceServiceRequest, ExportTraceServiceResponse};
+use opentelemetry_proto::tonic::collector::trace::v1::{
+    ExportTracePartialSuccess, ExportTraceServiceRequest, ExportTraceServiceResponse,
+};
 use opentelemetry_proto::tonic::common::v1::{KeyValue, any_value::Value};
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, Span};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::codec::CompressionEncoding;
 use tonic::metadata::MetadataMap;
@@ -51,7 +55,10 @@ pub(crate) struct Collector {
     received: watch::Receiver<Vec<Received>>,
 }
 
-struct Service(watch::Sender<Vec<Received>>);
+/// A scripted response: a partial success or an error.
+type Scripted = Result<ExportTracePartialSuccess, Status>;
+
+struct Service(watch::Sender<Vec<Received>>, Mutex<VecDeque<Scripted>>);
 
 #[tonic::async_trait]
 impl TraceService for Service {
@@ -61,7 +68,7 @@ impl TraceService for Service {
     ) -> Result<Response<ExportTraceServiceResponse>, Status> {
         let (metadata, _, message) = request.into_parts();
         self.0.send_modify(|all| all.push(Received { resource_spans: message.resource_spans, metadata }));
-        Ok(Response::new(ExportTraceServiceResponse { partial_success: None }))
+        Ok(Response::new(ExportTraceServiceResponse { partial_success: self.1.lock().pop_front().transpose()? }))
     }
 }
 
@@ -73,19 +80,25 @@ impl Collector {
 
     /// Listens at a given address.
     pub(crate) async fn start_at(address: SocketAddr) -> Self {
-        Self::serve(address, Server::builder())
+        Self::serve(address, Server::builder(), Vec::new())
+    }
+
+    /// Returns the scripted responses in order, and then accepts everything.
+    pub(crate) fn start_with_script(script: Vec<Scripted>) -> Self {
+        Self::serve(SocketAddr::from(([127, 0, 0, 1], 0)), Server::builder(), script)
     }
 
     /// Listens with TLS on a port of its own choice.
     pub(crate) async fn start_with_tls(tls: ServerTlsConfig) -> Self {
-        Self::serve(SocketAddr::from(([127, 0, 0, 1], 0)), Server::builder().tls_config(tls).unwrap())
+        Self::serve(SocketAddr::from(([127, 0, 0, 1], 0)), Server::builder().tls_config(tls).unwrap(), Vec::new())
     }
 
-    fn serve(address: SocketAddr, mut server: Server) -> Self {
+    fn serve(address: SocketAddr, mut server: Server, script: Vec<Scripted>) -> Self {
         let incoming = TcpIncoming::bind(address).unwrap();
         let address = incoming.local_addr().unwrap();
         let (sender, received) = watch::channel(Vec::new());
-        let service = TraceServiceServer::new(Service(sender)).accept_compressed(CompressionEncoding::Gzip);
+        let service = TraceServiceServer::new(Service(sender, Mutex::new(script.into())))
+            .accept_compressed(CompressionEncoding::Gzip);
         tokio::spawn(server.add_service(service).serve_with_incoming(incoming));
         Self { address, received }
     }

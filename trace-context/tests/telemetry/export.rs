@@ -13,7 +13,7 @@ use tracing_subscriber::layer::SubscriberExt;
 
 const PARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-03";
 
-fn start(endpoint: &str, variables: &[(&str, &str)]) -> SpanPipeline {
+pub(crate) fn start(endpoint: &str, variables: &[(&str, &str)]) -> SpanPipeline {
     let settings = TelemetrySettings::from_lookup("pillion", "1.2.3", |name| {
         if name == "OTEL_EXPORTER_OTLP_ENDPOINT" {
             return Some(endpoint.to_owned());
@@ -29,14 +29,14 @@ fn closed_endpoint() -> String {
     format!("http://{}", listener.local_addr().unwrap())
 }
 
-fn end_spans(pipeline: &SpanPipeline, count: usize) {
+pub(crate) fn end_spans(pipeline: &SpanPipeline, count: usize) {
     for _ in 0..count {
         pipeline.tracer().start("work").end();
     }
 }
 
 /// Flushes first: a shutdown's time may be too short for a busy machine.
-async fn flush_and_shut_down(pipeline: SpanPipeline) -> ExportCounts {
+pub(crate) async fn flush_and_shut_down(pipeline: SpanPipeline) -> ExportCounts {
     let ended = tokio::task::spawn_blocking(move || {
         assert!(pipeline.flush());
         pipeline.shutdown()
@@ -143,11 +143,36 @@ async fn full_queue_drops_and_counts_and_the_program_goes_on() {
     assert_eq!(pipeline.counts(), ExportCounts { exported: 0, dropped: 6 });
 }
 
+#[tokio::test]
+async fn large_spans_fill_the_queue_by_bytes_and_are_sent_in_small_requests() {
+    let mut collector = Collector::start().await;
+    let pipeline = start(&collector.endpoint(), &[("OTEL_BSP_SCHEDULE_DELAY", "3600000")]);
+    for _ in 0..20 {
+        pipeline.tracer().start("large").set_attribute(KeyValue::new("key", "x".repeat(1 << 20)));
+    }
+    assert_eq!(flush_and_shut_down(pipeline).await, ExportCounts { exported: 7, dropped: 13 });
+    assert_eq!(collector.received(7).await.len(), 7);
+}
+
+#[tokio::test]
+async fn credentials_in_a_spans_attributes_events_and_status_are_masked() {
+    const URL: &str = "postgres://u:hunter2@db/shop";
+    let mut collector = Collector::start().await;
+    let pipeline = start(&collector.endpoint(), &[]);
+    tracing::subscriber::with_default(tracing_subscriber::registry().with(pipeline.layer()), || {
+        let span = tracing::info_span!("connect", url = URL, otel.status_description = URL);
+        span.in_scope(|| tracing::warn!(url = URL, "cannot reach {URL}"));
+    });
+    flush_and_shut_down(pipeline).await;
+    let span = format!("{:?}", collector.received(1).await[0].spans().next().unwrap());
+    assert!(!span.contains("hunter2") && span.matches("postgres://u:***@db/shop").count() == 4, "{span}");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn spans_are_sent_again_once_the_collector_is_back() {
     // One address, first refused, then served: the listener's port is taken again by nobody else in between.
     let endpoint = closed_endpoint();
-    let pipeline = start(&endpoint, &[("OTEL_BSP_SCHEDULE_DELAY", "3600000")]);
+    let pipeline = start(&endpoint, &[("OTEL_BSP_SCHEDULE_DELAY", "3600000"), ("OTEL_EXPORTER_OTLP_TIMEOUT", "2000")]);
     end_spans(&pipeline, 1);
     let pipeline = tokio::task::spawn_blocking(move || {
         assert!(pipeline.flush());
@@ -226,7 +251,8 @@ async fn tls_collector_takes_spans_of_those_who_know_it_and_whom_it_knows() {
         ]
     };
 
-    let stranger = start(&endpoint, &variables(own.as_str()));
+    let stranger =
+        start(&endpoint, &[&variables(own.as_str())[..], &[("OTEL_EXPORTER_OTLP_TIMEOUT", "1000")]].concat());
     end_spans(&stranger, 1);
     assert_eq!(flush_and_shut_down(stranger).await, ExportCounts { exported: 0, dropped: 1 });
 

@@ -121,13 +121,13 @@ fn names(body: &[u8]) -> Vec<String> {
 async fn spans_go_to_the_path_for_traces_with_the_headers_asked_for_over_one_connection() {
     let mut collector = HttpCollector::start(&[]).await;
     let endpoint = format!("http://{}/otlp", collector.address);
-    let mut pipeline = start(&endpoint, &[("OTEL_EXPORTER_OTLP_HEADERS", "api-key=a%20b")]);
+    let mut pipeline = start(&endpoint, &[("OTEL_EXPORTER_OTLP_HEADERS", "api-key=a%20b%2541")]);
     for name in ["first", "second"] {
         pipeline = send(pipeline, name).await;
         let asked = collector.asked.recv().await.unwrap();
         assert_eq!(asked.path, "/otlp/v1/traces");
         assert_eq!(asked.headers["content-type"], "application/x-protobuf");
-        assert_eq!(asked.headers["api-key"], "a b");
+        assert_eq!(asked.headers["api-key"], "a b%41");
         assert_eq!(names(&asked.body), [name]);
     }
     assert_eq!(pipeline.counts(), ExportCounts { exported: 2, dropped: 0 });
@@ -186,7 +186,8 @@ async fn tls_collector_is_trusted_by_its_certificate_alone() {
         [(&trusted, ExportCounts { exported: 1, dropped: 0 }), (&other, ExportCounts { exported: 0, dropped: 1 })]
     {
         let variable = ("OTEL_EXPORTER_OTLP_CERTIFICATE", authority.to_str().unwrap());
-        let pipeline = send(start(&endpoint, &[variable]), "secret").await;
+        let timeout = ("OTEL_EXPORTER_OTLP_TIMEOUT", if counts.dropped > 0 { "1000" } else { "10000" });
+        let pipeline = send(start(&endpoint, &[variable, timeout]), "secret").await;
         assert_eq!(pipeline.counts(), counts, "{}", authority.display());
     }
 }

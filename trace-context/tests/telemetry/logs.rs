@@ -7,7 +7,7 @@ use opentelemetry_proto::tonic::collector::logs::v1::logs_service_server::{LogsS
 use opentelemetry_proto::tonic::collector::logs::v1::{ExportLogsServiceRequest, ExportLogsServiceResponse};
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::logs::v1::LogRecord;
-use pillion_trace_context::telemetry::{ExportCounts, LogPipeline, SpanPipeline, TelemetrySettings};
+use pillion_trace_context::telemetry::{ExportCounts, LogPipeline, TelemetrySettings};
 use prost::Message;
 use tokio::sync::mpsc;
 use tonic::transport::Server;
@@ -38,7 +38,8 @@ fn start(endpoint: &str, protocol: &str) -> LogPipeline {
 
 /// Logs within a span of a pipeline that sends its spans nowhere; that span's trace and own id.
 fn log_in_a_span(logs: &LogPipeline, filter: &str) -> (Vec<u8>, Vec<u8>) {
-    let spans = SpanPipeline::start(&settings("http://127.0.0.1:9", "grpc")).unwrap().expect("an endpoint is set");
+    let closed = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let spans = crate::export::start(&format!("http://{closed}"), &[("OTEL_EXPORTER_OTLP_TIMEOUT", "1")]);
     let subscriber = tracing_subscriber::registry().with(spans.layer()).with(logs.layer(filter));
     tracing::subscriber::with_default(subscriber, || {
         tracing::debug!("not asked for");
@@ -86,6 +87,22 @@ async fn a_line_arrives_by_http_at_the_path_for_logs_with_its_trace() {
     check(&ExportLogsServiceRequest::decode(&asked.body[..]).unwrap(), span);
     let counts = tokio::task::spawn_blocking(move || pipeline.shutdown()).await.unwrap();
     assert_eq!(counts, ExportCounts { exported: 1, dropped: 0 });
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn exported_records_are_masked_and_truncated_like_printed_lines() {
+    const URL: &str = "postgres://u:hunter2@db/shop";
+    let mut collector = HttpCollector::start(&[]).await;
+    let pipeline = start(&format!("http://{}", collector.address), "http/protobuf");
+    tracing::subscriber::with_default(tracing_subscriber::registry().with(pipeline.layer("info")), || {
+        let error: &dyn std::error::Error = &std::io::Error::other(URL);
+        tracing::warn!(text = URL, debug = ?URL, error, long = "x".repeat(1 << 20), "cannot reach {URL}");
+    });
+    let asked = tokio::time::timeout(PATIENCE, collector.asked.recv()).await.unwrap().unwrap();
+    assert!(asked.body.len() < 16 << 10);
+    let sent = String::from_utf8_lossy(&asked.body);
+    assert!(!sent.contains("hunter2") && sent.matches("postgres://u:***@db/shop").count() == 4, "{sent}");
+    tokio::task::spawn_blocking(move || drop(pipeline)).await.unwrap();
 }
 
 struct Service(mpsc::UnboundedSender<ExportLogsServiceRequest>);

@@ -3,8 +3,11 @@
 #![allow(clippy::unwrap_used)]
 
 mod collector;
+mod direct_span;
 mod export;
 mod http;
+mod http_client;
 mod logs;
 mod metrics;
 mod process;
+mod retries;

@@ -1,8 +1,13 @@
 //! Telemetry of a whole process: one subscriber, one tracer. One test, because both are global.
 
 use crate::collector::Collector;
+use crate::http::HttpCollector;
+use crate::retries::export;
+use hyper::StatusCode;
 use opentelemetry::trace::{Span as _, Tracer};
+use opentelemetry_proto::tonic::collector::trace::v1::ExportTracePartialSuccess;
 use pillion_trace_context::telemetry::{self, ExportCounts, TelemetryError, TelemetrySettings};
+use tonic::Status;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn process_has_one_tracer_from_init_and_none_before() {
@@ -34,4 +39,26 @@ async fn process_has_one_tracer_from_init_and_none_before() {
     assert_eq!(counts, ExportCounts { exported: 3, dropped: 0 });
     let late = telemetry::tracer().unwrap().start("after shutdown");
     assert!(!late.span_context().is_valid());
+    check_export_warnings().await;
+}
+
+/// A failed export logs one warning, with the collector's reason and without the credentials that it quotes.
+async fn check_export_warnings() {
+    let rejection = ExportTracePartialSuccess { rejected_spans: 2, error_message: "too old".to_owned() };
+    let partial = Collector::start_with_script(vec![Ok(rejection)]).endpoint();
+    let grpc = Collector::start_with_script(vec![Err(Status::unauthenticated("bad key hunter2"))]).endpoint();
+    let http = HttpCollector::start(&[(StatusCode::UNAUTHORIZED, "bad key hunter2")]).await;
+    for (endpoint, protocol, expected) in [
+        (partial, "grpc", r#"rejected=2 reason="too old""#),
+        (grpc, "grpc", r#"reason="gRPC code: Unauthenticated: bad key ***""#),
+        (format!("http://{}", http.address), "http/protobuf", r#"reason="status code: 401: bad key ***""#),
+    ] {
+        export(&endpoint, &[("OTEL_EXPORTER_OTLP_PROTOCOL", protocol), ("OTEL_EXPORTER_OTLP_HEADERS", "key=hunter2")])
+            .await;
+        let warnings = telemetry::recent_warnings();
+        let matching =
+            warnings.iter().filter(|warning| warning.text.contains(&endpoint) && warning.text.contains(expected));
+        assert_eq!(matching.count(), 1, "{expected}: {warnings:?}");
+        assert!(warnings.iter().all(|warning| !warning.target.starts_with("opentelemetry")), "{warnings:?}");
+    }
 }

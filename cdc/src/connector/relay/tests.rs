@@ -8,7 +8,7 @@ use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
 use opentelemetry_proto::tonic::trace::v1::{Span, Status};
 use pillion_trace_context::TracingSpanContext;
-use pillion_trace_context::telemetry::{DirectSpans, SamplerSetting, SpanLimits};
+use pillion_trace_context::telemetry::{RecordTracerProvider, SamplerSetting, SpanLimits};
 use prost::Message;
 
 use super::Relay;
@@ -43,7 +43,7 @@ fn traceparent(event: &OutboxEvent) -> String {
     String::from_utf8(value.expect("a traceparent").to_vec()).unwrap()
 }
 
-fn relay(spans: Option<&DirectSpans>) -> Relay {
+fn relay(spans: Option<&RecordTracerProvider>) -> Relay {
     Relay::by(spans, "relay-1", &["[::1]:9092".to_owned(), "other:9093".to_owned()])
 }
 
@@ -53,12 +53,12 @@ fn recorded(event: &mut OutboxEvent, end: impl FnOnce(super::RelaySpan)) -> Vec<
 }
 
 fn recorded_by(sampler: SamplerSetting, event: &mut OutboxEvent, end: impl FnOnce(super::RelaySpan)) -> Vec<Span> {
-    let spans = DirectSpans::kept(10, sampler, SpanLimits::DEFAULT);
+    let spans = RecordTracerProvider::in_memory(10, sampler, SpanLimits::DEFAULT);
     let rows = Arc::new(AtomicU64::new(3));
     if let Some(span) = relay(Some(&spans)).start(event, &position(), COMMIT_TIME_MICROS, &rows) {
         end(span);
     }
-    let request = ExportTraceServiceRequest::decode(spans.unsent()).unwrap();
+    let request = ExportTraceServiceRequest::decode(spans.take_encoded()).unwrap();
     let scopes = request.resource_spans.into_iter().flat_map(|resource| resource.scope_spans);
     scopes.flat_map(|scope| scope.spans).collect()
 }
@@ -83,6 +83,7 @@ fn hex(bytes: &[u8]) -> String {
 #[test]
 fn the_span_lasts_from_commit_to_acknowledgement_and_is_the_rows_child() {
     let mut event = event(Some(&format!("00-{TRACE_ID}-00f067aa0ba902b7-01")));
+    event.headers.push(Header { key: "type".into(), value: Some("OrderPlaced".into()) });
     let spans = recorded(&mut event, |span| span.delivered(&Delivered { partition: 2, offset: 9 }));
     let span = &spans[0];
     assert_eq!(span.name, "outbox relay");
@@ -98,6 +99,7 @@ fn the_span_lasts_from_commit_to_acknowledgement_and_is_the_rows_child() {
         ("messaging.kafka.offset", "9"),
         ("messaging.message.id", "e-1"),
         ("messaging.kafka.message.key", "42"),
+        ("pillion.outbox.event_type", "OrderPlaced"),
         ("messaging.client.id", "relay-1"),
         ("server.address", "::1"),
         ("server.port", "9092"),

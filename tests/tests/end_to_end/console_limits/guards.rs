@@ -97,12 +97,15 @@ async fn credentials_in_urls_and_otlp_settings_are_shown_nowhere() -> Result<()>
     command.env("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf").env("OTEL_EXPORTER_OTLP_TIMEOUT", "100");
     let closing = tokio::spawn(async move { while collector.accept().await.is_ok() {} });
     let program = Program::start("pillion broker", command).await?;
-    let log = program.log_with("the collector takes no log").await?;
+    let log = program.log_with("cannot export log records").await?;
     closing.abort();
     let console = crate::console::console(&program).await?;
     let (_, overview) = request(&console, "localhost", "/api/overview", None).await?;
     let (_, broker) = request(&console, "localhost", "/api/broker", None).await?;
-    ensure!(overview.contains("https://traces/{traceId}?a=1") && broker.contains("takes no log"), "{overview}{broker}");
+    ensure!(
+        overview.contains("https://traces/{traceId}?a=1") && broker.contains("cannot export log"),
+        "{overview}{broker}"
+    );
     let refused = broker_command(&data, &["ui.sagas.url=http://u:hunter2@orders"])?.output().await?;
     let refusal = String::from_utf8(refused.stderr)?;
     ensure!(refusal.contains("ui.sagas.url"), "{refusal}");

@@ -29,6 +29,11 @@ fn check_warned(variables: &[(&str, &str)], expected: &str) {
 }
 
 #[test]
+fn a_span_queue_that_takes_much_memory_at_start_is_reported() {
+    check_warned(&[("OTEL_TRACES_EXPORTER", "otlp"), ("OTEL_BSP_MAX_QUEUE_SIZE", "100000")], "MiB at start");
+}
+
+#[test]
 fn empty_environment_exports_nothing_and_warns_of_nothing() {
     let settings = read(&[]).unwrap();
     assert_eq!(settings.export, None);

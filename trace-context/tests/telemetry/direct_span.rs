@@ -1,28 +1,25 @@
-//! A direct span is the span that the SDK makes of the same, and heeds the same settings.
+//! Spans of individual records, mostly through the deprecated wrappers, which cover `RecordTracer` too.
+
+#![allow(deprecated)]
 
 use std::sync::LazyLock;
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use opentelemetry::trace::{SpanId as OtelSpanId, Status};
+use opentelemetry::trace::{SpanId as OtelSpanId, SpanKind};
+use opentelemetry::{InstrumentationScope, KeyValue};
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
-use opentelemetry_proto::tonic::trace::v1::Span;
-use opentelemetry_sdk::trace::{SpanData, SpanEvents, SpanLinks};
+use opentelemetry_proto::tonic::common::v1::any_value::Value;
+use opentelemetry_proto::tonic::trace::v1::{Span, span};
+use pillion_trace_context::telemetry::{
+    DirectSpans, Parent, RecordTracerProvider, SamplerSetting, SpanLimits, SpanTemplate,
+};
+use pillion_trace_context::{TraceContext, TraceState, conventions};
 use prost::Message;
-
-use super::*;
-use crate::tracestate::TraceState;
 
 const PARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-03";
 const UNSAMPLED: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-02";
-const LONG: &str = "one hundred and more characters, so that lengths take two bytes: one hundred and more characters, \
-                    and then some: 01234567890123456789";
 
-static SCOPE: LazyLock<InstrumentationScope> = LazyLock::new(|| {
-    InstrumentationScope::builder("direct")
-        .with_version("1.2.3")
-        .with_schema_url(crate::conventions::SCHEMA_URL)
-        .build()
-});
+static SCOPE: LazyLock<InstrumentationScope> = LazyLock::new(|| conventions::scope("direct"));
 
 fn context(traceparent: &str) -> TraceContext {
     let tracestate = Some("vendor=1,other=2".parse::<TraceState>().unwrap());
@@ -51,49 +48,53 @@ fn only(request: &ExportTraceServiceRequest) -> &Span {
 }
 
 #[test]
-fn its_bytes_say_what_the_sdks_span_would() {
+fn a_span_has_its_templates_and_its_own_attributes() {
     let spans = kept(SamplerSetting::ParentBasedAlwaysOn, SpanLimits::DEFAULT);
-    let mut context = context(PARENT);
-    let parent = context.to_span_context();
-    let mut span = spans.tracer(template()).start(&mut context, at()).unwrap();
-    span.text("text", LONG);
-    span.text("empty", "");
+    let mut span = spans.tracer(template()).start(&mut context(PARENT), at()).unwrap();
+    span.text("text", "");
     span.printed("printed", 7);
     span.integer("integer", -1);
-    span.float("float", 0.0);
+    span.float("float", 0.5);
     span.boolean("boolean", false);
     span.failed("gone");
     span.end();
-    let direct = sent(&spans);
-    let end_time = UNIX_EPOCH + Duration::from_nanos(only(&direct).end_time_unix_nano);
-    assert!(end_time > at());
-    let recorded = SpanData {
-        span_context: context.to_span_context(),
-        parent_span_id: parent.span_id(),
-        parent_span_is_remote: true,
-        span_kind: SpanKind::Producer,
-        name: "outbox relay".into(),
-        start_time: at(),
-        end_time,
-        attributes: vec![
-            KeyValue::new("system", "kafka"),
-            KeyValue::new("port", 9092),
-            KeyValue::new("text", LONG),
-            KeyValue::new("empty", ""),
-            KeyValue::new("printed", "7"),
-            KeyValue::new("integer", -1),
-            KeyValue::new("float", 0.0),
-            KeyValue::new("boolean", false),
-        ],
-        dropped_attributes_count: 0,
-        events: SpanEvents::default(),
-        links: SpanLinks::default(),
-        status: Status::error("gone"),
-        instrumentation_scope: SCOPE.clone(),
-    };
-    let encoder = SpanEncoder::new(&Resource::builder_empty().build());
-    let expected = encoder.encode(&[EndedSpan::Recorded(Box::new(recorded))]);
-    assert_eq!(direct, ExportTraceServiceRequest::decode(expected).unwrap());
+    let request = sent(&spans);
+    let span = only(&request);
+    assert_eq!(
+        (&*span.name, span.kind(), &*span.trace_state),
+        ("outbox relay", span::SpanKind::Producer, "vendor=1,other=2")
+    );
+    assert_eq!(span.start_time_unix_nano, 1_700_000_000_123_000_000);
+    assert!(span.end_time_unix_nano > span.start_time_unix_nano);
+    assert_eq!(span.status.as_ref().unwrap().message, "gone");
+    let attributes: Vec<_> =
+        span.attributes.iter().map(|pair| (&*pair.key, pair.value.clone().unwrap().value.unwrap())).collect();
+    let expected = [
+        ("system", Value::StringValue("kafka".to_owned())),
+        ("port", Value::IntValue(9092)),
+        ("text", Value::StringValue(String::new())),
+        ("printed", Value::StringValue("7".to_owned())),
+        ("integer", Value::IntValue(-1)),
+        ("float", Value::DoubleValue(0.5)),
+        ("boolean", Value::BoolValue(false)),
+    ];
+    assert_eq!(attributes, expected);
+}
+
+#[test]
+fn an_unsampled_record_allocates_nothing() {
+    for (sampler, parent) in [
+        (SamplerSetting::ParentBasedAlwaysOn, UNSAMPLED),
+        (SamplerSetting::TraceIdRatio(0.0), PARENT),
+        (SamplerSetting::AlwaysOff, PARENT),
+    ] {
+        let tracer = RecordTracerProvider::in_memory(1, sampler, SpanLimits::DEFAULT).tracer(SCOPE.clone());
+        let start = |context: &mut TraceContext| assert!(tracer.start_child(context, || unreachable!()).is_none());
+        // The first span id of a thread seeds its random number generator.
+        start(&mut context(parent));
+        let mut context = context(parent);
+        assert_eq!(allocation_counter::measure(|| start(&mut context)).count_total, 0, "{sampler:?}");
+    }
 }
 
 #[test]
@@ -154,16 +155,6 @@ fn limits_keep_attributes_out_and_cut_texts() {
     drop(fewer.tracer(template()).start(&mut context(PARENT), at()));
     let request = sent(&fewer);
     assert_eq!((only(&request).attributes.len(), only(&request).dropped_attributes_count), (1, 1));
-}
-
-#[test]
-fn what_finds_no_room_in_the_queue_is_counted_as_dropped() {
-    let spans = DirectSpans::kept(1, SamplerSetting::AlwaysOn, SpanLimits::DEFAULT);
-    let tracer = spans.tracer(template());
-    for _ in 0..3 {
-        drop(tracer.start(&mut context(PARENT), at()));
-    }
-    assert_eq!(spans.queue.counts().dropped, 2);
 }
 
 #[test]
