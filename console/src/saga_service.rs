@@ -4,19 +4,14 @@
 //! Invariants: an answer has a bound in bytes and in time, redirects are not followed, nothing but `ui.sagas.url` says
 //! who is asked, and of an answer only the members named here are passed on. Nothing outlives the caller's wait.
 
-use std::convert::Infallible;
+use std::io::ErrorKind;
 use std::time::Duration;
 
-use axum::body::{Body, to_bytes};
-use hyper::client::conn::http1;
-use hyper::header::{ACCEPT, CONNECTION, HOST, USER_AGENT};
-use hyper::{Request, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
-use pillion_trace_context::redact;
+use hyper::StatusCode;
+use pillion_trace_context::{Extraction, TRACEPARENT, http_client, redact};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
-use tokio::net::TcpStream;
 
 /// Longest body taken: a hundred sagas, or a thousand lines of one, are a quarter of it.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
@@ -104,10 +99,10 @@ struct Listed {
 #[derive(Debug, Error)]
 pub(crate) enum SagaServiceError {
     /// The service says so, or the id cannot be one.
-    #[error("the service knows of no order of this id")]
+    #[error("the order does not exist")]
     UnknownOrder,
     /// Nobody took the connection, or it broke.
-    #[error("{url} does not answer: {reason}; is the service up, and is ui.sagas.url its address?")]
+    #[error("cannot reach {url}: {reason}. Check that the service is running and that ui.sagas.url is its address.")]
     Unreachable {
         /// `ui.sagas.url`.
         url: String,
@@ -115,13 +110,15 @@ pub(crate) enum SagaServiceError {
         reason: String,
     },
     /// It took the connection and not more.
-    #[error("{url} did not answer within {} s; look at the service's log and its database", PATIENCE.as_secs())]
+    #[error("{url} did not respond within {} s. Check the service's log and its database.", PATIENCE.as_secs())]
     TooLate {
         /// `ui.sagas.url`.
         url: String,
     },
     /// It answered with another status than 200.
-    #[error("{url} answered {status}; redirects are not followed: ui.sagas.url must be the service's own address")]
+    #[error(
+        "{url} returned {status}. Check that ui.sagas.url is the service's own address; redirects are not followed."
+    )]
     Status {
         /// `ui.sagas.url`.
         url: String,
@@ -130,7 +127,7 @@ pub(crate) enum SagaServiceError {
     },
     /// The body broke off or is longer than is taken.
     #[error(
-        "{url} answered with more than {bytes_max} bytes, or its answer broke off; a small memory.budget.bytes lowers this limit"
+        "the response from {url} is incomplete or larger than {bytes_max} bytes. A small memory.budget.bytes lowers this limit."
     )]
     TooLong {
         /// `ui.sagas.url`.
@@ -139,7 +136,9 @@ pub(crate) enum SagaServiceError {
         bytes_max: usize,
     },
     /// It is not the JSON that the example's order service answers with.
-    #[error("{url} answered with something else than sagas ({reason}); is ui.sagas.url the order service's address?")]
+    #[error(
+        "the response from {url} is not saga data ({reason}). Check that ui.sagas.url is the order service's address."
+    )]
     NotSagas {
         /// `ui.sagas.url`.
         url: String,
@@ -198,8 +197,7 @@ impl SagaService {
     }
 
     async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, SagaServiceError> {
-        let asked = tokio::time::timeout(PATIENCE, self.exchange(path));
-        let body = asked.await.map_err(|_| SagaServiceError::TooLate { url: self.url.clone() })??;
+        let body = self.exchange(path).await?;
         serde_json::from_slice(&body).map_err(|error| {
             let reason = error.to_string().chars().take(REASON_CHARS_MAX).collect();
             SagaServiceError::NotSagas { url: self.url.clone(), reason }
@@ -208,39 +206,18 @@ impl SagaService {
 
     /// The body of an answer with status 200.
     async fn exchange(&self, path: &str) -> Result<bytes::Bytes, SagaServiceError> {
-        let failed = |reason: String| SagaServiceError::Unreachable { url: self.url.clone(), reason };
-        let uri: Uri = format!("{}{path}", self.address).parse().map_err(|_| failed("it is no URL".to_owned()))?;
-        let authority = uri.authority().ok_or_else(|| failed("it names no host".to_owned()))?;
-        let host = authority.host().trim_start_matches('[').trim_end_matches(']');
-        let connected = TcpStream::connect((host, authority.port_u16().unwrap_or(80))).await;
-        let stream = connected.map_err(|error| failed(error.to_string()))?;
-        let request = Request::get(uri.path_and_query().map_or("/", |path| path.as_str()))
-            .header(HOST, authority.as_str())
-            .header(ACCEPT, "application/json")
-            .header(USER_AGENT, concat!("pillion/", env!("CARGO_PKG_VERSION")))
-            .header(CONNECTION, "close")
-            .body(Body::empty());
-        let request = request.map_err(|error| failed(error.to_string()))?;
-        let begun = http1::handshake(TokioIo::new(stream)).await;
-        let (mut sender, connection) = begun.map_err(|error| failed(error.to_string()))?;
-        let answered = async {
-            let answer = sender.send_request(request).await.map_err(|error| failed(error.to_string()))?;
-            if answer.status() != StatusCode::OK {
-                return Err(SagaServiceError::Status { url: self.url.clone(), status: answer.status() });
-            }
-            let body = to_bytes(Body::new(answer.into_body()), self.bytes_max).await;
-            body.map_err(|_| SagaServiceError::TooLong { url: self.url.clone(), bytes_max: self.bytes_max })
-        };
-        // It moves the bytes; what it has to say of its end is said by the answer, too.
-        let moving = async {
-            if let Err(error) = connection.await {
-                tracing::debug!(%error, "the connection to the saga's service ended");
-            }
-            std::future::pending::<Infallible>().await
-        };
-        tokio::select! {
-            answered = answered => answered,
-            never = moving => match never {},
+        // An unsampled parent keeps the page's polling out of the service's traces.
+        let parent = Extraction::Denied { baggage: None }.into_context().map(|context| context.traceparent.to_string());
+        let header = parent.as_deref().map(|parent| (TRACEPARENT, parent));
+        let (address, url, bytes_max) = (format!("{}{path}", self.address), self.url.clone(), self.bytes_max);
+        match http_client::get(&address, header.as_slice(), PATIENCE, bytes_max).await {
+            Ok(response) if response.status() == StatusCode::OK => Ok(response.into_body()),
+            Ok(response) => Err(SagaServiceError::Status { url, status: response.status() }),
+            Err(error) => Err(match error.kind() {
+                ErrorKind::TimedOut => SagaServiceError::TooLate { url },
+                ErrorKind::FileTooLarge | ErrorKind::UnexpectedEof => SagaServiceError::TooLong { url, bytes_max },
+                _ => SagaServiceError::Unreachable { url, reason: error.to_string() },
+            }),
         }
     }
 }

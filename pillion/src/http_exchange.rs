@@ -1,69 +1,53 @@
-//! One HTTP request and its answer, by HTTP/1.0 over one connection: all that the command line needs, without an HTTP
-//! library.
-//!
-//! Invariant: time and bytes are bounded, whatever the other side does.
+//! JSON requests from the command line and the demo to a `host:port`, with the shared HTTP client.
 
 use std::io;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
+use pillion_trace_context::http_client;
 
-/// Longest answer taken, headers included.
-const ANSWER_BYTES_MAX: u64 = 4 << 20;
+/// The largest response body accepted.
+const BODY_BYTES_MAX: usize = 4 << 20;
 
-/// An answer.
+/// A response.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct HttpAnswer {
-    /// Such as 200.
+    /// The status code, such as 200.
     pub(crate) status: u16,
     /// The body.
     pub(crate) body: String,
 }
 
-/// GETs `path` from `address` (`host:port`); from connecting to the whole answer it may take `patience`.
+/// Sends a GET request for `path` to `address` (`host:port`). `timeout` covers connecting and the whole response.
 ///
 /// # Errors
-/// When nothing answers in time, or not by HTTP. A status is no error.
-pub(crate) async fn get(address: &str, path: &str, patience: Duration) -> io::Result<HttpAnswer> {
-    let request = format!("GET {path} HTTP/1.0\r\nhost: {address}\r\naccept: application/json\r\n\r\n");
-    within(patience, exchange(address, &request)).await
+/// When no complete HTTP response with a text body arrives in time. Any status is a valid response.
+pub(crate) async fn get(address: &str, path: &str, timeout: Duration) -> io::Result<HttpAnswer> {
+    let response = http_client::get(&url(address, path)?, &[], timeout, BODY_BYTES_MAX).await?;
+    as_text(response.status().as_u16(), response.body())
 }
 
-/// POSTs `body`, which is JSON, likewise.
+/// Sends a POST request with a JSON body.
 ///
 /// # Errors
-/// As [`get`].
-pub(crate) async fn post_json(address: &str, path: &str, body: &str, patience: Duration) -> io::Result<HttpAnswer> {
-    let request = format!(
-        "POST {path} HTTP/1.0\r\nhost: {address}\r\ncontent-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
-        body.len()
-    );
-    within(patience, exchange(address, &request)).await
+/// The same as [`get`].
+pub(crate) async fn post_json(address: &str, path: &str, body: &str, timeout: Duration) -> io::Result<HttpAnswer> {
+    let response = http_client::post_json(&url(address, path)?, body, timeout, BODY_BYTES_MAX).await?;
+    as_text(response.status().as_u16(), response.body())
 }
 
-async fn within(patience: Duration, exchanged: impl Future<Output = io::Result<HttpAnswer>>) -> io::Result<HttpAnswer> {
-    tokio::time::timeout(patience, exchanged)
-        .await
-        .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {patience:?}"))))
+/// A URL parser would send a request without a port to port 80, and read `http://host:port` as the host `http`.
+fn url(address: &str, path: &str) -> io::Result<String> {
+    match address.rsplit_once(':') {
+        Some((host, port)) if port.parse::<u16>().is_ok() && !host.contains(['/', '?', '#', '@']) => {
+            Ok(format!("http://{address}{path}"))
+        }
+        _ => Err(io::Error::new(io::ErrorKind::InvalidInput, "the address is invalid; use host:port")),
+    }
 }
 
-async fn exchange(address: &str, request: &str) -> io::Result<HttpAnswer> {
-    let mut stream = TcpStream::connect(address).await?;
-    stream.write_all(request.as_bytes()).await?;
-    // An answer to version 1.0 ends with its connection and comes in one piece (RFC 9112, section 6.3).
-    let mut answer = Vec::new();
-    stream.take(ANSWER_BYTES_MAX).read_to_end(&mut answer).await?;
-    parse(&answer)
-}
-
-fn parse(answer: &[u8]) -> io::Result<HttpAnswer> {
-    let broken = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what.to_owned());
-    let text = std::str::from_utf8(answer).map_err(|_| broken("the answer is not text"))?;
-    let (head, body) = text.split_once("\r\n\r\n").ok_or_else(|| broken("the answer breaks off in its headers"))?;
-    let status = head.strip_prefix("HTTP/").and_then(|rest| rest.split(' ').nth(1)?.parse().ok());
-    let status = status.ok_or_else(|| broken("the answer is not HTTP"))?;
-    Ok(HttpAnswer { status, body: body.to_owned() })
+fn as_text(status: u16, body: &[u8]) -> io::Result<HttpAnswer> {
+    let not_text = |_| io::Error::new(io::ErrorKind::InvalidData, "the response is not UTF-8 text");
+    Ok(HttpAnswer { status, body: std::str::from_utf8(body).map_err(not_text)?.to_owned() })
 }
 
 #[cfg(test)]

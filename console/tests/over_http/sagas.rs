@@ -148,13 +148,13 @@ async fn an_answer_that_is_no_list_of_sagas_is_refused_with_the_reason() {
     let wrong = json!({ "sagas": "x".repeat(500_000) }).to_string();
     let redirect = "HTTP/1.1 302 Found\r\nlocation: http://127.0.0.1:1/\r\ncontent-length: 0\r\n\r\n";
     let cases = [
-        (http("200 OK", "<html><body>It works!</body></html>"), "something else than sagas"),
-        (http("200 OK", &wrong), "something else than sagas"),
-        (http("200 OK", &"[".repeat(500_000)), "something else than sagas"),
-        (Some(redirect.to_owned()), "answered 302 Found"),
-        (http("500 Internal Server Error", "{}"), "answered 500"),
-        (Some("HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\n{".to_owned()), "broke off"),
-        (Some("SSH-2.0-OpenSSH_9.2\r\n\r\n".to_owned()), "does not answer"),
+        (http("200 OK", "<html><body>It works!</body></html>"), "is not saga data"),
+        (http("200 OK", &wrong), "is not saga data"),
+        (http("200 OK", &"[".repeat(500_000)), "is not saga data"),
+        (Some(redirect.to_owned()), "returned 302 Found"),
+        (http("500 Internal Server Error", "{}"), "returned 500"),
+        (Some("HTTP/1.1 200 OK\r\ncontent-length: 100\r\n\r\n{".to_owned()), "is incomplete"),
+        (Some("SSH-2.0-OpenSSH_9.2\r\n\r\n".to_owned()), "cannot reach"),
     ];
     for (said, reason) in cases {
         let service = FakeService::new(move |_| said.clone()).await;
@@ -182,7 +182,7 @@ async fn a_huge_answer_is_given_up_before_its_end() {
         sent
     });
     let answer = ask(&url, "/api/sagas").await;
-    assert_eq!((answer.status, answer.body.contains("more than 1048576 bytes")), (502, true), "{answer:?}");
+    assert_eq!((answer.status, answer.body.contains("larger than 1048576 bytes")), (502, true), "{answer:?}");
     // The rest of what was sent lies in the sockets' buffers.
     let sent = endless.await.unwrap();
     assert!(sent < 64 << 20, "{sent} bytes were taken");
@@ -192,10 +192,10 @@ async fn a_huge_answer_is_given_up_before_its_end() {
 async fn a_service_that_hangs_or_is_away_is_said_so() {
     let service = FakeService::new(|_| None).await;
     let answer = ask(&service.url, "/api/sagas").await;
-    assert_eq!((answer.status, answer.body.contains("did not answer within 5 s")), (504, true), "{answer:?}");
+    assert_eq!((answer.status, answer.body.contains("did not respond within 5 s")), (504, true), "{answer:?}");
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let away = format!("http://{}", listener.local_addr().unwrap());
     drop(listener);
     let answer = ask(&away, "/api/saga?id=a-2").await;
-    assert_eq!((answer.status, answer.body.contains("is the service up")), (502, true), "{answer:?}");
+    assert_eq!((answer.status, answer.body.contains("the service is running")), (502, true), "{answer:?}");
 }

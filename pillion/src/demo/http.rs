@@ -44,9 +44,10 @@ async fn post(address: SocketAddr, path: &str, body: &Value) -> Result<HttpAnswe
 
 fn json_of(answer: &HttpAnswer) -> Result<Value> {
     if !(200..300).contains(&answer.status) {
-        bail!("answered {}: {}", answer.status, answer.body.trim());
+        bail!("the service returned status {}: {}", answer.status, answer.body.trim());
     }
-    serde_json::from_str(&answer.body).with_context(|| format!("answered {}, and not with JSON", answer.status))
+    serde_json::from_str(&answer.body)
+        .with_context(|| format!("the response with status {} is not JSON", answer.status))
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ async fn asked(answer: &'static [u8]) -> io::Result<HttpAnswer> {
         String::from_utf8(request[..length].to_vec()).unwrap()
     });
     let got = get(&address, "/readyz", PATIENCE).await;
-    assert!(server.await.unwrap().starts_with("GET /readyz HTTP/1.0\r\n"));
+    assert!(server.await.unwrap().starts_with("GET /readyz HTTP/1.1\r\n"));
     got
 }
 
@@ -35,6 +35,14 @@ async fn what_is_not_http_is_an_error() {
         [&b""[..], b"hello", b"hello 200\r\n\r\n", b"HTTP/1.1 200 OK\r\nbreaks: off", b"HTTP/1.1\r\n\r\n", b"\xff"]
     {
         assert!(asked(wrong).await.is_err(), "{wrong:?}");
+    }
+}
+
+#[test]
+fn an_address_needs_a_host_and_a_port_only() {
+    assert_eq!(url("[::1]:9180", "/readyz").unwrap(), "http://[::1]:9180/readyz");
+    for address in ["localhost", "http://localhost:9180", "localhost:9180/", "user@localhost:9180"] {
+        assert_eq!(url(address, "/").unwrap_err().kind(), io::ErrorKind::InvalidInput, "{address}");
     }
 }
 
@@ -66,7 +74,7 @@ async fn a_request_carries_its_body_and_the_answer_is_read_to_its_end() {
     assert_eq!(answer, HttpAnswer { status: 202, body: "{\"ok\":true}".to_owned() });
     let request = server.await.unwrap();
     assert!(
-        request.starts_with("POST /orders HTTP/1.0\r\n") && request.contains("content-length: 17\r\n"),
+        request.starts_with("POST /orders HTTP/1.1\r\n") && request.contains("content-length: 17\r\n"),
         "{request}"
     );
 }
