@@ -90,13 +90,13 @@ pub enum TelemetryError {
         source: opentelemetry_otlp::ExporterBuildError,
     },
     /// The endpoint is no URL with a host.
-    #[error("cannot send to {}: use http://host:port or https://host:port", crate::redact::url(.endpoint))]
+    #[error("the OTLP endpoint {} is not a valid URL; use http://host:port or https://host:port", crate::redact::url(.endpoint))]
     Endpoint {
         /// What was asked for.
         endpoint: String,
     },
     /// A certificate or key of `OTEL_EXPORTER_OTLP_CERTIFICATE` and its like cannot be read.
-    #[error("cannot read {path} for TLS to the collector")]
+    #[error("cannot load the TLS certificate or key {path} for the OTLP collector")]
     Certificate {
         /// The file.
         path: std::path::PathBuf,
@@ -104,10 +104,10 @@ pub enum TelemetryError {
         source: std::io::Error,
     },
     /// The system gave no thread or no event loop for the export.
-    #[error("cannot start the span export thread")]
+    #[error("cannot start the OTLP export thread")]
     Thread(#[source] std::io::Error),
     /// The process has a `tracing` subscriber already.
-    #[error("telemetry is set up once in a process, before anything else logs")]
+    #[error("logging is already initialized; initialize telemetry once, before any other logger")]
     AlreadyInitialised,
 }
 
@@ -193,7 +193,7 @@ pub fn init_with(settings: &TelemetrySettings) -> Result<TelemetryGuard, Telemet
         RECORD_TRACERS.get_or_init(|| pipeline.direct().clone());
         // Libraries that know only OpenTelemetry's API find the export here.
         opentelemetry::global::set_tracer_provider(pipeline.provider().clone());
-        tracing::debug!(endpoint = crate::redact::url(pipeline.endpoint()), "spans are exported by OTLP");
+        tracing::debug!(endpoint = crate::redact::url(pipeline.endpoint()), "exporting spans over OTLP");
     }
     if let Some(metrics) = &metrics {
         METER.get_or_init(|| metrics.meter());

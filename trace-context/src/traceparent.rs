@@ -60,19 +60,19 @@ pub struct TraceParent {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidTraceParent {
     /// Not 55 bytes (version 00), or shorter than 55 (any version), or longer without `-` at byte 55.
-    #[error("a traceparent of this version has another length than 55 bytes")]
+    #[error("the traceparent has the wrong length; version 00 is 55 bytes long")]
     Length,
     /// A `-` is missing where a field ends.
-    #[error("a traceparent has '-' at bytes 2, 35 and 52")]
+    #[error("the traceparent must have '-' at offsets 2, 35 and 52")]
     Delimiter,
     /// Something else than `0-9a-f`; upper case is forbidden.
-    #[error("a traceparent's fields are lower-case hexadecimal")]
+    #[error("the traceparent's fields must be lowercase hexadecimal")]
     Hexadecimal,
     /// Version `ff`.
     #[error("traceparent version ff is forbidden")]
     Version,
     /// A trace id or parent id of zeros only.
-    #[error("a traceparent's ids are not all zeros")]
+    #[error("the traceparent's trace ID and parent ID must not be all zeros")]
     ZeroId,
 }
 

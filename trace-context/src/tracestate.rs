@@ -23,13 +23,13 @@ pub struct TraceState(String);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidTraceState {
     /// No member at all: an empty `tracestate` is not sent.
-    #[error("a tracestate has at least one member")]
+    #[error("the tracestate is empty")]
     Empty,
     /// More than 32 members, or a text no 32 members could fill.
-    #[error("a tracestate has at most 32 members")]
+    #[error("the tracestate is too long; the limit is 32 members")]
     TooManyMembers,
     /// A member is not `key=value`, or one of the two has characters or a length that are not allowed.
-    #[error("a tracestate member is not key=value as W3C Trace Context asks")]
+    #[error("a tracestate member is not a valid key=value pair")]
     Member,
 }
 

@@ -44,10 +44,12 @@ pub(super) fn parsed(filter: &str) -> Result<EnvFilter, String> {
     let is_word = |directive: &&str| !directive.is_empty() && directive.chars().all(char::is_alphabetic);
     let is_no_level = |word: &&str| word.parse::<tracing::level_filters::LevelFilter>().is_err();
     if let Some(word) = filter.split(',').map(str::trim).filter(is_word).find(is_no_level) {
-        return Err(format!("{word} is no level; use error, warn, info, debug, trace or off, or target=level,…"));
+        return Err(format!(
+            "{word} is not a log level; use error, warn, info, debug, trace or off, or target=level,…"
+        ));
     }
     EnvFilter::try_new(super::loggers::resolve_aliases(filter))
-        .map_err(|error| format!("{error}; use info, or target=level,…"))
+        .map_err(|error| format!("{error}; use a level such as info, or target=level,…"))
 }
 
 /// Log lines on standard error, what puts another filter in place, and a warning if the filter cannot be read: then
@@ -59,7 +61,7 @@ where
     let (filter, warning) = match parsed(&settings.log_filter) {
         Ok(filter) => (filter, None),
         Err(error) => {
-            let text = format!("log filter '{}' is ignored: {error}", settings.log_filter);
+            let text = format!("ignoring the invalid log filter '{}': {error}", settings.log_filter);
             (EnvFilter::new("info"), Some(text))
         }
     };

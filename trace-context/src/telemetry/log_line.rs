@@ -92,7 +92,7 @@ impl LogLine {
             LogFormat::Human => {
                 SystemTime.format_time(writer)?;
                 write_level(writer, level, self.is_coloured)?;
-                writeln!(writer, " [{},,] {target}: {left_out} lines like the next one were left out", self.service)
+                writeln!(writer, " [{},,] {target}: {left_out} lines like the next one were suppressed", self.service)
             }
             LogFormat::Json => {
                 let mut timestamp = String::new();
@@ -102,7 +102,7 @@ impl LogLine {
                     "level": level.to_string(),
                     "target": target,
                     "service": self.service,
-                    "message": "lines like the next one were left out",
+                    "message": "lines like the next one were suppressed",
                     "left_out": left_out,
                 });
                 writeln!(writer, "{line}")

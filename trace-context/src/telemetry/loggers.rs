@@ -97,19 +97,19 @@ pub type LoggerChange = (String, Option<LevelFilter>);
 #[derive(Debug, Error, PartialEq, Eq)]
 pub enum LoggerError {
     /// No module is called that.
-    #[error("there is no logger {name}; a logger is root or a module, such as pillion_broker::log")]
+    #[error("unknown logger {name}; use root or a module name, such as pillion_broker::log")]
     Unknown {
         /// The name.
         name: String,
     },
     /// Everything else falls back to the root's level.
-    #[error("the level of the root logger cannot be taken back; set another")]
+    #[error("the root logger's level cannot be deleted; set another level instead")]
     RootNeedsLevel,
     /// As many as may be are changed already.
-    #[error("{CHANGED_MAX} loggers have been changed, and no more can be; take some back")]
+    #[error("at most {CHANGED_MAX} loggers can have their own level; reset some of them first")]
     TooMany,
     /// The filter that came of it was refused.
-    #[error("the levels cannot be put in force: {reason}")]
+    #[error("cannot apply the log levels: {reason}")]
     Filter {
         /// What is wrong with it.
         reason: String,

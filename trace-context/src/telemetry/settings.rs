@@ -96,7 +96,7 @@ pub enum LogFormat {
 
 /// What is wrong with the environment; every problem at once.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("telemetry settings: {}", problems.join("; "))]
+#[error("invalid telemetry settings: {}", problems.join("; "))]
 pub struct SettingsError {
     /// One sentence each: the variable, what it holds, what to do.
     pub problems: Vec<String>,
@@ -186,7 +186,7 @@ fn propagators(environment: &mut Environment<'_>) -> Propagators {
     let (propagators, unknown) = Propagators::named(names.iter().map(String::as_str));
     for name in unknown {
         environment.warn(format!(
-            "OTEL_PROPAGATORS names '{name}', which is not built in: use tracecontext, baggage, b3, b3multi or none"
+            "ignoring the unsupported propagator '{name}' in OTEL_PROPAGATORS; use tracecontext, baggage, b3, b3multi or none"
         ));
     }
     propagators
@@ -195,7 +195,8 @@ fn propagators(environment: &mut Environment<'_>) -> Propagators {
 fn is_export_wanted(environment: &mut Environment<'_>) -> bool {
     let exporters = environment.list("OTEL_TRACES_EXPORTER");
     for name in exporters.iter().filter(|name| !matches!(name.as_str(), "otlp" | "none")) {
-        environment.warn(format!("OTEL_TRACES_EXPORTER names '{name}', which is not built in: use otlp or none"));
+        environment
+            .warn(format!("ignoring the unsupported exporter '{name}' in OTEL_TRACES_EXPORTER; use otlp or none"));
     }
     let is_otlp = exporters.iter().any(|name| name == "otlp");
     let has_endpoint = environment.signal(Signal::Traces, "ENDPOINT").is_some();

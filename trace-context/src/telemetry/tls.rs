@@ -19,7 +19,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, TelemetryError> {
     let mut bytes = Vec::new();
     let source = match std::fs::File::open(path).and_then(|file| file.take(PEM_BYTES_MAX + 1).read_to_end(&mut bytes)) {
         Ok(length) if length as u64 > PEM_BYTES_MAX => {
-            std::io::Error::other("it is larger than 4 MiB; name a PEM file")
+            std::io::Error::other("the file is larger than 4 MiB; use a PEM file")
         }
         Ok(_) => return Ok(bytes),
         Err(error) => error,

@@ -136,8 +136,7 @@ fn protocol(environment: &mut Environment<'_>, signal: Signal) -> Protocol {
         Some((_, name)) if name.eq_ignore_ascii_case("http/protobuf") => Protocol::HttpProtobuf,
         Some((variable, name)) => {
             environment.refuse(format!(
-                "{variable} is '{name}', which is not built in: use grpc (the collector's port 4317, usually) or \
-                 http/protobuf (4318)"
+                "unsupported protocol '{name}' in {variable}; use grpc (usually port 4317) or http/protobuf (port 4318)"
             ));
             Protocol::Grpc
         }
@@ -162,7 +161,7 @@ fn tls(environment: &mut Environment<'_>, signal: Signal) -> TlsSettings {
     let (certificate, own, key) = (path("CERTIFICATE"), path("CLIENT_CERTIFICATE"), path("CLIENT_KEY"));
     if own.is_some() != key.is_some() {
         environment.refuse(
-            "OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE and OTEL_EXPORTER_OTLP_CLIENT_KEY belong together: set both or none"
+            "only one of OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE and OTEL_EXPORTER_OTLP_CLIENT_KEY is set; set both or neither"
                 .to_owned(),
         );
     }

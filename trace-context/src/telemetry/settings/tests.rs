@@ -98,7 +98,7 @@ fn endpoint_without_a_scheme_is_read_as_http_with_one_warning() {
     let settings = read(&[("OTEL_EXPORTER_OTLP_ENDPOINT", "localhost:4317")]).unwrap();
     assert_eq!(settings.export.unwrap().collector.endpoint, "http://localhost:4317");
     assert_eq!(settings.warnings.len(), 1);
-    assert!(settings.warnings[0].contains("without a scheme"));
+    assert!(settings.warnings[0].contains("has no scheme"));
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn endpoint_that_cannot_be_reached_is_refused() {
 #[test]
 fn protocol_that_is_not_built_in_is_refused() {
     let endpoint = ("OTEL_EXPORTER_OTLP_ENDPOINT", "http://collector:4318");
-    check_refused(&[endpoint, ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/json")], "not built in: use grpc");
+    check_refused(&[endpoint, ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/json")], "unsupported protocol 'http/json'");
 }
 
 #[test]
@@ -355,8 +355,8 @@ fn https_endpoint_is_trusted_by_the_system_or_by_the_files_named() {
     let expected =
         TlsSettings { certificate: Some("/ca.pem".into()), client: Some(("/own.pem".into(), "/own.key".into())) };
     assert_eq!(read_tls(&[certificate, own, key]), expected);
-    check_refused(&[endpoint, own], "belong together");
-    check_refused(&[endpoint, key], "belong together");
+    check_refused(&[endpoint, own], "set both or neither");
+    check_refused(&[endpoint, key], "set both or neither");
 }
 
 #[test]

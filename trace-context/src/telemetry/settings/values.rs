@@ -58,7 +58,7 @@ impl<'a> Environment<'a> {
     pub(super) fn is_signal_wanted(&mut self, exporter_variable: &str, endpoint_variable: &str) -> bool {
         let exporters = self.list(exporter_variable);
         for name in exporters.iter().filter(|name| !matches!(name.as_str(), "otlp" | "none")) {
-            self.warn(format!("{exporter_variable} names '{name}', which is not built in: use otlp or none"));
+            self.warn(format!("ignoring the unsupported exporter '{name}' in {exporter_variable}; use otlp or none"));
         }
         let has_own_endpoint = self.text(endpoint_variable).is_some();
         exporters.iter().any(|name| name == "otlp") || (exporters.is_empty() && has_own_endpoint)
@@ -85,7 +85,7 @@ impl<'a> Environment<'a> {
         let found = known.iter().find(|(name, _)| name.eq_ignore_ascii_case(&text)).map(|(_, value)| *value);
         if found.is_none() {
             let names: Vec<&str> = known.iter().map(|(name, _)| *name).collect();
-            self.warn(format!("{variable} is '{text}' and ignored: use one of {}", names.join(", ")));
+            self.warn(format!("ignoring the invalid value '{text}' of {variable}; use one of {}", names.join(", ")));
         }
         found
     }
@@ -112,7 +112,7 @@ impl<'a> Environment<'a> {
         let text = self.text(variable)?;
         let number = text.parse().ok().filter(is_valid);
         if number.is_none() {
-            self.warn(format!("{variable} is '{text}' and ignored: use {expected}"));
+            self.warn(format!("ignoring the invalid value '{text}' of {variable}; use {expected}"));
         }
         number
     }
@@ -123,7 +123,9 @@ impl<'a> Environment<'a> {
         let members = text.split(',').map(str::trim).filter(|member| !member.is_empty());
         let pairs: Option<Vec<_>> = members.map(decode_pair).collect();
         if pairs.is_none() {
-            self.warn(format!("{variable} is not a list of key=value with percent-encoded values and ignored"));
+            self.warn(format!(
+                "ignoring the malformed {variable}; use comma-separated key=value pairs with percent-encoded values"
+            ));
         }
         pairs
     }
@@ -139,7 +141,9 @@ impl<'a> Environment<'a> {
         for (name, _) in invalid {
             // In `Authorization: Basic c2VjcmV0==`, the secret is part of the name.
             let name = name.split([':', ' ']).next().unwrap_or_default();
-            self.warn(format!("{variable} has a header '{name}' that cannot be sent: it is left out"));
+            self.warn(format!(
+                "ignoring the invalid header '{name}' in {variable}; use name=value with a percent-encoded value"
+            ));
         }
         Some(valid)
     }
@@ -155,10 +159,11 @@ impl<'a> Environment<'a> {
         match url.parse::<Uri>() {
             Ok(uri) if is_reachable(&uri) => {
                 if !has_scheme {
-                    self.warn(format!("{variable} is '{text}' without a scheme and read as '{shown}'"));
+                    self.warn(format!("{variable} '{text}' has no scheme; using '{shown}'"));
                 }
             }
-            _ => self.refuse(format!("{variable} is '{text}': use http://host:port of an OTLP receiver")),
+            _ => self
+                .refuse(format!("{variable} '{text}' is not a valid URL; use http://host:port or https://host:port")),
         }
         Some(Endpoint { url, is_for_one_signal: variable != "OTEL_EXPORTER_OTLP_ENDPOINT" })
     }
