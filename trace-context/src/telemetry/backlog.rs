@@ -64,7 +64,12 @@ impl Backlog {
     }
 
     /// Releases the room of items that have left the queue, and exports them. A failure is counted and logged.
-    pub(super) async fn send(&self, items: usize, bytes: usize, export: impl Future<Output = OTelSdkResult>) {
+    pub(super) async fn send<F: Future<Output = OTelSdkResult>>(
+        &self,
+        items: usize,
+        bytes: usize,
+        export: impl Fn() -> F,
+    ) {
         let is_first_overflow = {
             let mut state = self.state.lock();
             state.items -= items;

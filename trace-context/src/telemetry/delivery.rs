@@ -24,6 +24,8 @@ use crate::redact;
 
 /// The most bytes of a collector's message that are logged.
 const REASON_BYTES_MAX: usize = 300;
+/// The delay before an export is repeated on a new connection.
+const RECONNECT_DELAY: Duration = Duration::from_millis(100);
 
 /// What happened to the ended, sampled spans, or to the log records, so far.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -90,8 +92,12 @@ impl Delivery {
     }
 
     /// Runs one export of `items` items, with its retries, and counts each item as exported or dropped.
-    pub(super) async fn send(&self, items: usize, export: impl Future<Output = OTelSdkResult>) -> OTelSdkResult {
-        let export = self.until_deadline(export.with_subscriber(self.dispatch.clone()));
+    pub(super) async fn send<F: Future<Output = OTelSdkResult>>(
+        &self,
+        items: usize,
+        export: impl Fn() -> F,
+    ) -> OTelSdkResult {
+        let export = self.until_deadline(with_reconnect(export).with_subscriber(self.dispatch.clone()));
         let result = TokioContext::new(export, self.handle.clone()).await;
         let (details, items) = (self.diagnostics.take(), items as u64);
         let dropped = if result.is_ok() { details.rejected.unwrap_or(0).min(items) } else { items };
@@ -175,6 +181,18 @@ impl Drop for Delivery {
             // A DNS lookup may hang on a blocking thread.
             runtime.shutdown_background();
         }
+    }
+}
+
+/// Exports again, once, if the gRPC connection broke during the request. tonic reports that as `UNKNOWN` with a cause,
+/// rather than `UNAVAILABLE`, so the exporter does not retry it.
+async fn with_reconnect<F: Future<Output = OTelSdkResult>>(export: impl Fn() -> F) -> OTelSdkResult {
+    match export().await {
+        Err(OTelSdkError::InternalFailure(text)) if text.contains("gRPC code: Unknown: ") => {
+            tokio::time::sleep(RECONNECT_DELAY).await;
+            export().await
+        }
+        result => result,
     }
 }
 

@@ -70,11 +70,13 @@ where
     let is_terminal = std::io::stderr().is_terminal();
     let format = settings.log_format.unwrap_or(if is_terminal { LogFormat::Human } else { LogFormat::Json });
     let is_coloured = is_terminal && format == LogFormat::Human && std::env::var_os("NO_COLOR").is_none();
+    // Without a hint of its own, this filter would cancel the level hint of the other one.
+    let is_printed = filter_fn(|metadata| !is_sdk_internal(metadata)).with_max_level_hint(LevelFilter::TRACE);
     let layer = fmt::layer()
         .with_ansi(false)
         .event_format(LogLine::new(&settings.service_name, format).coloured(is_coloured))
         .with_writer(|| LogWriter)
-        .with_filter(filter.and(filter_fn(|metadata| !is_sdk_internal(metadata))));
+        .with_filter(filter.and(is_printed));
     (layer, Box::new(replace), warning)
 }
 

@@ -147,8 +147,9 @@ struct Exporter {
 
 impl LogExporter for Exporter {
     async fn export(&self, batch: LogBatch<'_>) -> OTelSdkResult {
-        let (items, bytes) = (batch.iter().count(), batch.iter().map(|(record, _)| text_bytes(record)).sum());
-        self.backlog.send(items, bytes, self.otlp.export(batch)).await;
+        let records: Vec<_> = batch.iter().collect();
+        let bytes = records.iter().map(|(record, _)| text_bytes(record)).sum();
+        self.backlog.send(records.len(), bytes, || self.otlp.export(LogBatch::new(&records))).await;
         Ok(())
     }
 }

@@ -83,7 +83,7 @@ struct Exporter {
 
 impl PushMetricExporter for Exporter {
     async fn export(&self, metrics: &ResourceMetrics) -> OTelSdkResult {
-        self.delivery.send(1, self.otlp.export(metrics)).await
+        self.delivery.send(1, || self.otlp.export(metrics)).await
     }
 
     fn force_flush(&self) -> OTelSdkResult {

@@ -82,7 +82,7 @@ impl SpanExporter for Exporter {
                 bytes += heap_bytes(&span);
                 request.push(span);
             }
-            self.backlog.send(request.len(), bytes, self.otlp.export(request)).await;
+            self.backlog.send(request.len(), bytes, || self.otlp.export(request.clone())).await;
         }
         Ok(())
     }

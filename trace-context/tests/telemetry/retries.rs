@@ -42,15 +42,17 @@ async fn permanent_grpc_errors_are_not_retried() {
 
 #[tokio::test]
 async fn a_connection_that_closes_without_a_response_is_retried() {
-    let collector = HttpCollector::start(&[]).await;
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (endpoint, upstream) = (format!("http://{}", listener.local_addr().unwrap()), collector.address);
-    tokio::spawn(async move {
-        listener.accept().await.unwrap().0.read_u8().await.unwrap();
-        let (mut second, _) = listener.accept().await.unwrap();
-        let _ = copy_bidirectional(&mut second, &mut TcpStream::connect(upstream).await.unwrap()).await;
-    });
-    assert_eq!(export(&endpoint, &[HTTP]).await, DELIVERED);
+    let (http, grpc) = (HttpCollector::start(&[]).await, Collector::start().await);
+    for (port, variables) in [(http.address.port(), &[HTTP][..]), (grpc.port(), &[])] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let endpoint = format!("http://{}", listener.local_addr().unwrap());
+        tokio::spawn(async move {
+            listener.accept().await.unwrap().0.read_u8().await.unwrap();
+            let (mut second, _) = listener.accept().await.unwrap();
+            let _ = copy_bidirectional(&mut second, &mut TcpStream::connect(("127.0.0.1", port)).await.unwrap()).await;
+        });
+        assert_eq!(export(&endpoint, variables).await, DELIVERED, "{variables:?}");
+    }
 }
 
 #[tokio::test]
