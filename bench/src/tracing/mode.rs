@@ -54,11 +54,11 @@ impl Telemetry {
     }
 
     /// The command with this in its environment. The queue is long enough to keep every span: dropping them would be
-    /// cheap.
+    /// cheap. The SDK allocates all of it at start, so it is not much longer than the largest backlog.
     pub(crate) fn told_to(&self, mut command: Command) -> Command {
         if let Some(endpoint) = &self.endpoint {
             command.env("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint).env("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf");
-            command.env("OTEL_BSP_MAX_QUEUE_SIZE", "1000000");
+            command.env("OTEL_BSP_MAX_QUEUE_SIZE", "500000");
         }
         command
     }
