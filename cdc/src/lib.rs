@@ -19,7 +19,6 @@
 
 mod admin;
 mod catalog;
-mod causes;
 pub mod checks;
 mod config;
 mod connector;
@@ -32,6 +31,8 @@ pub mod router;
 mod setup;
 mod source;
 mod status;
+
+use pillion_trace_context::causes;
 
 pub use config::{
     ConfigError, ConnectorConfig, Delivery, KafkaOptions, OnError, OnFailure, OnPartitionsChanged, SnapshotMode,

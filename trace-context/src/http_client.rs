@@ -3,7 +3,6 @@
 //! Every request has a timeout and a limit on the response body. Redirects are not followed, and proxy settings in the
 //! environment are ignored, so a request only reaches the address that it names.
 
-use std::error::Error;
 use std::io;
 use std::time::Duration;
 
@@ -12,6 +11,8 @@ use http::Response;
 use http::header::{ACCEPT, CONTENT_TYPE};
 use reqwest::{Client, RequestBuilder};
 use rustls::{ClientConfig, RootCertStore};
+
+use crate::causes;
 
 const JSON: &str = "application/json";
 
@@ -89,10 +90,7 @@ pub(crate) async fn send(
 /// Keeps only the innermost error. The outer ones name the library's layers and the URL.
 fn root_cause(error: reqwest::Error) -> io::Error {
     let error = error.without_url();
-    let mut cause: &(dyn Error + 'static) = &error;
-    while let Some(source) = cause.source() {
-        cause = source;
-    }
+    let cause = causes::chain(&error).last().unwrap_or(&error);
     let kind = cause.downcast_ref::<io::Error>().map_or(io::ErrorKind::Other, io::Error::kind);
     io::Error::new(kind, cause.to_string())
 }

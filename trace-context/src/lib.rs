@@ -5,6 +5,7 @@
 //! - [`Propagators`]: which headers the context is read from and written to, as `OTEL_PROPAGATORS` asks.
 //! - [`conventions`]: every span, attribute and metric name, in one place.
 //! - [`redact`]: removes credentials from URLs before they are shown.
+//! - [`causes`]: an error and its sources as one line.
 //! - [`http_client`]: HTTP requests with limits on time and size.
 //! - [`telemetry`]: logs on standard error and spans by OTLP, as the `OTEL_*` environment asks.
 //!
@@ -13,6 +14,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod b3;
+pub mod causes;
 pub mod conventions;
 mod extraction;
 pub mod http_client;

@@ -14,12 +14,6 @@ pub(super) struct Unreadable {
     retry: Option<Box<Opening>>,
 }
 
-/// The error with what it comes from, for the log file that nobody reads beside the answer.
-fn reason_of(error: &LogError) -> String {
-    let causes = std::iter::successors(std::error::Error::source(error), |cause| cause.source());
-    causes.fold(error.to_string(), |reason, cause| format!("{reason}: {cause}"))
-}
-
 impl Partition {
     /// A partition whose log could not be opened.
     pub(crate) fn offline(
@@ -41,7 +35,8 @@ impl Partition {
         let partition = Self::new(topic, index, internal, log, shared);
         {
             let mut state = partition.state.lock();
-            let (reason, retry) = (reason_of(error), is_out_of_space(error).then(|| Box::new(opening)));
+            let (reason, retry) =
+                (pillion_trace_context::causes::text(error), is_out_of_space(error).then(|| Box::new(opening)));
             state.closed = Some(AppendError::Unreadable(reason.as_str().into()));
             state.unreadable = Some(Unreadable { reason, checkpoint, retry });
         }
@@ -79,7 +74,7 @@ impl Partition {
                 state.unreadable.iter_mut().for_each(|unreadable| unreadable.retry = Some(Box::new(opening)));
             }
             Err(error) => {
-                tracing::error!(topic = %self.topic, partition = self.index, reason = reason_of(&error), "partition stays offline");
+                tracing::error!(topic = %self.topic, partition = self.index, reason = pillion_trace_context::causes::text(&error), "partition stays offline");
             }
         }
     }

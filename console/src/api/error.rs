@@ -5,7 +5,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use pillion_client::batches::is_response_too_large;
 use pillion_client::{AdminError, ClientError, ErrorCode};
-use pillion_trace_context::redact;
+use pillion_trace_context::{causes, redact};
 use serde_json::json;
 
 use crate::memory::FIX;
@@ -52,16 +52,7 @@ impl ApiError {
 
 /// An error's text and those of its causes, without credentials.
 pub(super) fn with_causes(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        let said = cause.to_string();
-        if !text.contains(&said) {
-            text = format!("{text}: {said}");
-        }
-        source = cause.source();
-    }
-    redact::text(&text)
+    redact::text(&causes::text(error))
 }
 
 impl From<AdminError> for ApiError {

@@ -30,6 +30,7 @@ use tracing_subscriber::registry::LookupSpan;
 use super::escape::{escape, shorten};
 use super::repeats::{Repeats, Verdict};
 use super::settings::LogFormat;
+use crate::causes;
 use crate::traceparent::TraceParent;
 
 /// The most bytes of an event's message and fields together.
@@ -270,16 +271,7 @@ impl Visit for JsonFields<'_> {
     }
 
     fn record_error(&mut self, field: &Field, value: &(dyn std::error::Error + 'static)) {
-        let mut text = value.to_string();
-        let mut source = value.source();
-        // Causes are told once each; a chain longer than this is a loop.
-        for _ in 0..16 {
-            let Some(cause) = source else { break };
-            text.push_str(": ");
-            text.push_str(&cause.to_string());
-            source = cause.source();
-        }
-        self.set(field, Value::from(text));
+        self.set(field, Value::from(causes::text(value)));
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {

@@ -150,7 +150,7 @@ fn open_or_create(path: &Path) -> io::Result<File> {
 
 /// Whether an operation failed because the disk or the user's quota is full.
 pub(crate) fn is_out_of_space(error: &(dyn std::error::Error + 'static)) -> bool {
-    let causes = std::iter::successors(Some(error), |&cause| cause.source());
+    let causes = pillion_trace_context::causes::chain(error);
     let mut kinds = causes.filter_map(|cause| cause.downcast_ref::<io::Error>().map(io::Error::kind));
     kinds.any(|kind| matches!(kind, io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded))
 }
