@@ -23,7 +23,7 @@ use crate::error::ClientError;
 /// Fetch versions with transactions and without tagged fields. A truncated response in these can be read up to the cut.
 const VERSIONS: (i16, i16) = (4, 11);
 /// The most bytes requested for one partition, and for all. A broker exceeds both for the first batch.
-const PARTITION_BYTES: i32 = 256 << 10;
+pub(crate) const PARTITION_BYTES: i32 = 256 << 10;
 const FETCH_BYTES: usize = 4 << 20;
 const MAX_WAIT_MS: i32 = 250;
 /// Attempts at a fetch that fails with a retriable error.
@@ -34,6 +34,21 @@ pub struct BatchReader {
     client: Arc<ClientShared>,
     pool: Pool,
     response_bytes_max: usize,
+}
+
+/// The fields of a Fetch request that differ between its users.
+#[derive(Clone, Copy)]
+pub(crate) struct FetchSettings {
+    isolation: IsolationLevel,
+    partition_bytes: i32,
+    max_wait_ms: i32,
+}
+
+impl FetchSettings {
+    /// A fetch that does not wait for records.
+    pub(crate) fn immediate(isolation: IsolationLevel, partition_bytes: i32) -> Self {
+        Self { isolation, partition_bytes, max_wait_ms: 0 }
+    }
 }
 
 /// One partition's part of a response.
@@ -78,10 +93,21 @@ impl BatchReader {
     /// [`ClientError::OffsetOutOfRange`], [`ClientError::UnknownPartition`], [`ClientError::Records`] for a corrupt
     /// header, or the last failure of a few attempts.
     pub async fn fetch(&self, topic: &str, positions: &[(i32, i64)]) -> Result<Vec<PartitionBatches>, ClientError> {
+        let isolation = IsolationLevel::ReadCommitted;
+        let settings = FetchSettings { isolation, partition_bytes: PARTITION_BYTES, max_wait_ms: MAX_WAIT_MS };
+        self.fetch_with(topic, positions, settings).await
+    }
+
+    pub(crate) async fn fetch_with(
+        &self,
+        topic: &str,
+        positions: &[(i32, i64)],
+        settings: FetchSettings,
+    ) -> Result<Vec<PartitionBatches>, ClientError> {
         let mut attempts = 0;
         loop {
             attempts += 1;
-            let fetched = self.fetch_once(topic, positions).await;
+            let fetched = self.fetch_once(topic, positions, settings).await;
             let is_retriable = match &fetched {
                 Err(ClientError::Broker { code, .. }) => code.is_retriable(),
                 Err(ClientError::Connection(error)) => error.is_retriable(),
@@ -95,7 +121,12 @@ impl BatchReader {
         }
     }
 
-    async fn fetch_once(&self, topic: &str, positions: &[(i32, i64)]) -> Result<Vec<PartitionBatches>, ClientError> {
+    async fn fetch_once(
+        &self,
+        topic: &str,
+        positions: &[(i32, i64)],
+        settings: FetchSettings,
+    ) -> Result<Vec<PartitionBatches>, ClientError> {
         let Some(&(first, _)) = positions.first() else { return Ok(Vec::new()) };
         let timeout = self.client.config.request_timeout;
         let count = self.client.metadata.topic(topic, false, timeout).await?.partitions.len();
@@ -108,7 +139,8 @@ impl BatchReader {
         let broker = leader.and_then(|leader| cluster.brokers.get(&leader));
         let connection = self.pool.connection(broker.ok_or_else(|| refused(ErrorCode::LeaderNotAvailable))?).await?;
         let version = connection.version_from::<FetchRequest>(VERSIONS.0, VERSIONS.1)?;
-        let request = self.request(topic, positions.iter().filter(|(partition, _)| leader_of(*partition) == leader));
+        let of_leader = positions.iter().filter(|(partition, _)| leader_of(*partition) == leader);
+        let request = self.request(topic, of_leader, settings);
         let response = connection.exchange_later(&request, version, timeout).await;
         let mut frame = response.unwrap_or(Err(ConnectionError::NotAnswered { what: "Fetch" }))?;
         let malformed = |source| ClientError::from(ConnectionError::Decode { what: "Fetch", source });
@@ -140,21 +172,26 @@ impl BatchReader {
         Ok(fetched)
     }
 
-    fn request<'p>(&self, topic: &str, positions: impl Iterator<Item = &'p (i32, i64)>) -> FetchRequest {
+    fn request<'p>(
+        &self,
+        topic: &str,
+        positions: impl Iterator<Item = &'p (i32, i64)>,
+        settings: FetchSettings,
+    ) -> FetchRequest {
         let partitions = positions.map(|&(partition, fetch_offset)| FetchPartition {
             partition,
             fetch_offset,
             current_leader_epoch: -1,
-            partition_max_bytes: PARTITION_BYTES,
+            partition_max_bytes: settings.partition_bytes,
             ..FetchPartition::default()
         });
         let (topic, partitions) = (topic.to_owned(), partitions.collect());
         FetchRequest {
-            max_wait_ms: MAX_WAIT_MS,
+            max_wait_ms: settings.max_wait_ms,
             min_bytes: 1,
             // The rest is left for the partitions' own fields.
             max_bytes: (self.response_bytes_max / 4 * 3).min(FETCH_BYTES) as i32,
-            isolation_level: IsolationLevel::ReadCommitted.code(),
+            isolation_level: settings.isolation.code(),
             session_epoch: -1,
             topics: vec![FetchTopic { topic, topic_id: uuid::Uuid::nil(), partitions }],
             ..FetchRequest::default()

@@ -206,6 +206,13 @@ impl Client {
         crate::batches::BatchReader::new(self.shared.clone(), response_bytes_max)
     }
 
+    /// A counter of records with connections of its own. It keeps at most `memory_bytes` of a response, and uses as much
+    /// again to decompress a compacted batch.
+    #[must_use]
+    pub fn record_counter(&self, memory_bytes: usize) -> crate::RecordCounter {
+        crate::RecordCounter::new(self.shared.clone(), memory_bytes)
+    }
+
     /// A new consumer with connections of its own and nothing assigned.
     #[must_use]
     pub fn consumer(&self, config: ConsumerConfig) -> Consumer {

@@ -5,6 +5,7 @@
 
 mod administration;
 mod cluster;
+mod counting;
 mod groups;
 mod killed;
 mod transactions;

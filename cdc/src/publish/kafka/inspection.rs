@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::time::Duration;
 
-use pillion_client::{AdminError, Client as KafkaClient, ErrorCode, Offset};
+use pillion_client::{AdminError, Client as KafkaClient, ErrorCode};
 
 use super::{KafkaCluster, progress_topic};
 use crate::causes;
@@ -89,14 +89,10 @@ async fn progress_of(
     progress.map_err(|error| causes::text(error.source().unwrap_or(&error)))
 }
 
-/// Offsets between start and end of all partitions: records, and a marker for each transaction.
+/// The committed records of a topic. Beyond the first 64 MiB, each offset is counted as a record.
 async fn count(client: &KafkaClient, topic: &str) -> Result<u64, AdminError> {
-    let admin = client.admin();
-    admin.describe_topics(&[topic.to_owned()]).await?;
-    let sum = |listed: Vec<pillion_client::ListedOffset>| listed.iter().filter_map(|one| one.offset).sum::<i64>();
-    let starts = sum(admin.list_offsets(topic, Offset::Earliest).await?);
-    let ends = sum(admin.list_offsets(topic, Offset::Latest).await?);
-    Ok(ends.saturating_sub(starts).max(0).unsigned_abs())
+    client.admin().describe_topics(&[topic.to_owned()]).await?;
+    Ok(client.record_counter(1 << 20).with_fetches_max(256).count_topic(topic).await?.records)
 }
 
 fn is_missing(error: &AdminError) -> bool {
