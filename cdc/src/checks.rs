@@ -4,5 +4,5 @@
 //! [`examine`], for `pillion doctor`, asks the same and more: what will become a problem, the stream's own way to the
 //! server, and the broker.
 
-pub use crate::admin::doctor::{Finding, Verdict, examine, examine_database};
+pub use crate::admin::doctor::{Finding, Verdict, examine, examine_database, examine_with};
 pub use crate::preflight::{Check, CheckFailure, run};

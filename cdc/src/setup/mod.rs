@@ -4,6 +4,7 @@
 //! [`init_sql`] is what [`apply`] runs: what is printed is what happens. Each statement may be run again, and leaves
 //! alone what exists. [`statements`] has the text.
 
+mod inspection;
 pub(crate) mod partitions;
 mod slot;
 mod statements;
@@ -13,6 +14,7 @@ use crate::config::ConnectorConfig;
 use crate::postgres::quoting::array;
 use crate::postgres::{Control, ControlError, NO_TRANSACTION_TIMEOUT, PostgresUrl, TableName};
 
+pub use inspection::{SetupInspection, inspect};
 pub use partitions::Interval;
 pub(crate) use slot::{disable_two_phase, enable_failover};
 

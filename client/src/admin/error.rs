@@ -4,13 +4,13 @@ use pillion_wire::ErrorCode;
 use thiserror::Error;
 
 use crate::connection::ConnectionError;
-use crate::error::{ClientError, detail};
+use crate::error::ClientError;
 
 /// An administrative request that failed, wholly or for one resource.
 #[derive(Debug, Clone, Error)]
 pub enum AdminError {
     /// The broker refused it.
-    #[error("{api} for {resource} failed with {code}{}", detail(.message))]
+    #[error("{}", refusal(api, resource, *.code, .message.as_deref()))]
     Refused {
         /// The API.
         api: &'static str,
@@ -43,6 +43,18 @@ impl AdminError {
             Self::NotAnswered { .. } => None,
             Self::Client(error) => error.error_code(),
         }
+    }
+}
+
+/// The broker's explanation first, then the request and Kafka's name of the error.
+fn refusal(api: &str, resource: &str, code: ErrorCode, message: Option<&str>) -> String {
+    let failure = format!("{api} for {resource} failed with {code}");
+    match message.filter(|message| !message.is_empty()) {
+        _ if code == ErrorCode::UnknownTopicOrPartition && matches!(api, "Metadata" | "DeleteTopics") => {
+            format!("topic {resource} does not exist ({code})")
+        }
+        Some(message) => format!("{} ({failure})", message.trim_end_matches('.')),
+        None => failure,
     }
 }
 

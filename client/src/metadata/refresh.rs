@@ -41,13 +41,16 @@ impl Refresher {
             config.bootstrap_servers.iter().map(|server| check_address(server)).collect::<Result<_, _>>()?;
         let metadata = Arc::new(Metadata::new(Cluster::default()));
         let refresher = Self { metadata, pool, connector, bootstrap_servers, max_age: config.metadata_max_age };
-        let mut last = None;
+        let (mut last, fails_at_once) = (None, refresher.connector.options.fail_if_unreachable);
         let search = async {
             let mut failures = 0;
             loop {
                 match refresher.ask_bootstrap_servers().await {
                     Ok(()) => return None,
                     Err(Some(error)) if error.needs_other_settings() => return Some(error),
+                    Err(Some(error)) if fails_at_once && (is_absent(&error) || !error.is_retriable()) => {
+                        return Some(error);
+                    }
                     Err(error) => last = error,
                 }
                 failures += 1;
@@ -128,7 +131,8 @@ impl Refresher {
         let mut last: Option<ConnectionError> = None;
         // What another password would change says more than that a server is away.
         let mut note = |error: ConnectionError| {
-            if !last.as_ref().is_some_and(ConnectionError::needs_other_settings) {
+            if last.as_ref().is_none_or(|last| !last.needs_other_settings() && (is_absent(last) || !is_absent(&error)))
+            {
                 last = Some(error);
             }
         };
@@ -183,6 +187,15 @@ impl Refresher {
 
     fn unreachable(&self, waited: Duration, source: Option<ConnectionError>) -> ClientError {
         ClientError::NoBootstrapServer { servers: self.bootstrap_servers.join(","), waited, source }
+    }
+}
+
+/// Whether nothing listens at the address, as opposed to a server that is slow or not ready.
+fn is_absent(error: &ConnectionError) -> bool {
+    match error {
+        ConnectionError::Connect { source, .. } => source.kind() == std::io::ErrorKind::ConnectionRefused,
+        ConnectionError::Resolve { .. } => true,
+        _ => false,
     }
 }
 

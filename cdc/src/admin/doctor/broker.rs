@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use pillion_client::{Client, ErrorCode, NewTopic, TransactionalConfig};
 
-use super::{Finding, Verdict};
+use super::{Finding, Reporter, Verdict};
 use crate::causes;
 use crate::config::{ConnectorConfig, Delivery};
 use crate::preflight::Check;
@@ -20,15 +20,17 @@ const TOPIC: &str = "outbox.event.pillion-doctor";
 const SYSTEM_ID: &str = "0000000000000000000";
 
 /// Connects, and asks for what a connector would do, without leaving a topic behind.
-pub(super) async fn check(config: &ConnectorConfig) -> Vec<Finding> {
+pub(super) async fn check(config: &ConnectorConfig, reporter: &Reporter<'_>) -> Vec<Finding> {
     let servers = config.bootstrap_servers.join(",");
     let cluster = KafkaCluster::new(config);
-    let connecting = tokio::time::timeout(TIMEOUT, cluster.client()).await;
+    let connecting = tokio::time::timeout(TIMEOUT, cluster.command_client()).await;
     let reason = match connecting {
         Ok(Ok(client)) => {
             let mut findings = vec![Finding::passed(Check::Broker, servers)];
+            reporter.report(&findings);
             findings.push(topics(&client, config).await);
             findings.extend(progress(&client, config).await);
+            reporter.report(&findings);
             findings.push(transactions(&client, config).await);
             client.shutdown().await;
             return findings;

@@ -6,6 +6,10 @@ mod polled;
 mod start;
 
 use std::fmt;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use crate::catalog::{Catalog, Source};
 use crate::causes;
@@ -14,6 +18,9 @@ use crate::postgres::server::connect;
 use crate::postgres::{Client, Control, ControlError};
 use crate::preflight::{self, Check, CheckFailure, columns, failover, server};
 use crate::source::polling::{Options, identity, polling_columns};
+
+/// How long the cluster's checks wait for the database's, so that findings are normally reported in the same order.
+const DATABASE_HEAD_START: Duration = Duration::from_secs(1);
 
 /// How a check ended, best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,6 +49,11 @@ pub struct Finding {
 impl Finding {
     fn passed(check: Check, message: String) -> Finding {
         Finding { check, verdict: Verdict::Passed, message }
+    }
+
+    /// A slot that passed may still fail, when it is compared with the cluster's progress record.
+    fn is_final(&self) -> bool {
+        self.check != Check::Slot || self.verdict != Verdict::Passed
     }
 }
 
@@ -93,7 +105,25 @@ impl fmt::Display for Verdict {
 
 /// Looks at database and cluster of a connector, which may be running meanwhile. Changes neither.
 pub async fn examine(config: &ConnectorConfig) -> Vec<Finding> {
-    let (mut findings, of_broker) = tokio::join!(examine_database(config), broker::check(config));
+    examine_with(config, &|_| {}).await
+}
+
+/// As [`examine`], and passes each finding to `on_finding` as soon as it is final.
+pub async fn examine_with(config: &ConnectorConfig, on_finding: &(dyn Fn(&Finding) + Sync)) -> Vec<Finding> {
+    let (reporter, database_done) = (Reporter::new(on_finding), Notify::new());
+    let of_database = async {
+        let findings = database(config, &reporter).await;
+        reporter.report(findings.iter().filter(|found| found.is_final()));
+        database_done.notify_one();
+        findings
+    };
+    let of_broker = async {
+        let _ = tokio::time::timeout(DATABASE_HEAD_START, database_done.notified()).await;
+        let findings = broker::check(config, &reporter).await;
+        reporter.report(&findings);
+        findings
+    };
+    let (mut findings, of_broker) = tokio::join!(of_database, of_broker);
     findings.extend(of_broker);
     let has_progress = config.delivery != Delivery::AtLeastOnce;
     if has_progress
@@ -104,11 +134,16 @@ pub async fn examine(config: &ConnectorConfig) -> Vec<Finding> {
         findings.retain(|found| found.check != Check::Slot || found.verdict != Verdict::Passed);
         findings.insert(place, refusal);
     }
+    reporter.report(&findings);
     findings
 }
 
 /// The part of [`examine`] that is about the database.
 pub async fn examine_database(config: &ConnectorConfig) -> Vec<Finding> {
+    database(config, &Reporter::new(&|_| {})).await
+}
+
+async fn database(config: &ConnectorConfig, reporter: &Reporter<'_>) -> Vec<Finding> {
     let mut found = Found::default();
     let is_polled = config.source_options.mode == SourceMode::Polling;
     let error = match Control::connect(&config.postgres).await {
@@ -118,6 +153,9 @@ pub async fn examine_database(config: &ConnectorConfig) -> Vec<Finding> {
         },
         Ok(control) => match found.look(&control, config).await {
             Ok(()) => {
+                let so_far = found.clone().sorted(&config.source());
+                let before = so_far.iter().take_while(|found| found.check != Check::Replication);
+                reporter.report(before.filter(|found| found.is_final()));
                 found.replication(&control, config).await;
                 return found.sorted(&config.source());
             }
@@ -136,7 +174,29 @@ fn names(catalog: &Catalog) -> String {
     catalog.tables.iter().map(|table| table.name().to_string()).collect::<Vec<_>>().join(", ")
 }
 
-#[derive(Default)]
+/// Passes each finding on once.
+struct Reporter<'a> {
+    on_finding: &'a (dyn Fn(&Finding) + Sync),
+    reported: Mutex<Vec<Finding>>,
+}
+
+impl<'a> Reporter<'a> {
+    fn new(on_finding: &'a (dyn Fn(&Finding) + Sync)) -> Self {
+        Self { on_finding, reported: Mutex::default() }
+    }
+
+    fn report<'f>(&self, findings: impl IntoIterator<Item = &'f Finding>) {
+        let mut reported = self.reported.lock();
+        for finding in findings {
+            if !reported.contains(finding) {
+                (self.on_finding)(finding);
+                reported.push(finding.clone());
+            }
+        }
+    }
+}
+
+#[derive(Default, Clone)]
 struct Found(Vec<Finding>);
 
 impl Found {

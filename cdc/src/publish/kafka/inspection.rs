@@ -77,7 +77,7 @@ async fn within<T>(asking: impl Future<Output = Result<T, String>>) -> Result<T,
 }
 
 async fn connect(config: &ConnectorConfig) -> Result<KafkaClient, String> {
-    KafkaCluster::new(config).client().await.map_err(|error| causes::text(&error))
+    KafkaCluster::new(config).command_client().await.map_err(|error| causes::text(&error))
 }
 
 async fn progress_of(

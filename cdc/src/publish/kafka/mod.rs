@@ -75,7 +75,17 @@ impl KafkaCluster {
     /// Connects a client that stops when it finds another cluster at the same address: progress that was read from one
     /// cluster says nothing about the other.
     pub(crate) async fn client(&self) -> Result<Client, ClientError> {
+        self.connect_client(false).await
+    }
+
+    /// As [`KafkaCluster::client`], for a command that a person waits for: a refused connection is not retried.
+    pub(crate) async fn command_client(&self) -> Result<Client, ClientError> {
+        self.connect_client(true).await
+    }
+
+    async fn connect_client(&self, fail_if_unreachable: bool) -> Result<Client, ClientError> {
         let mut options = ClientOptions::default();
+        options.fail_if_unreachable = fail_if_unreachable;
         options.connections_max_idle = self.config.kafka.connections_max_idle;
         options.max_request_size = self.config.kafka.max_request_size;
         options.stop_on_cluster_change = true;

@@ -1,0 +1,134 @@
+//! Checks, before `outbox init` changes anything, that the server and the role allow every step.
+
+use super::Setup;
+use crate::catalog::Catalog;
+use crate::config::ConnectorConfig;
+use crate::postgres::quoting::identifier;
+use crate::postgres::{Client, Control, ControlError, TableName};
+use crate::preflight::{CheckFailure, server, slot_state};
+
+/// What [`apply`](super::apply) would find in a database.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SetupInspection {
+    /// The objects that it sets up, such as `table public.outbox`, and whether each exists already.
+    pub objects: Vec<(String, bool)>,
+    /// The reasons why it would fail, each with its fix.
+    pub problems: Vec<String>,
+}
+
+/// Checks `wal_level`, free slots and the privileges for the objects that are missing. Changes nothing.
+///
+/// # Errors
+/// [`ControlError`] when the database cannot be queried.
+pub async fn inspect(config: &ConnectorConfig, setup: &Setup) -> Result<SetupInspection, ControlError> {
+    let control = Control::connect(&config.postgres).await?;
+    let client = control.client();
+    let mut inspector = Inspector::new(client).await?;
+    if !setup.is_polled {
+        let mut failures = server::check(&control).await?;
+        server::capacity(client, config, &mut failures).await?;
+        // Setting up needs no replication connection.
+        failures.retain(|failure| !matches!(failure, CheckFailure::NoFreeSender { .. }));
+        inspector.found.problems.extend(failures.iter().map(ToString::to_string));
+    }
+    let catalog = Catalog::of(client, &config.tables, &config.publication).await?;
+    inspector.found.objects.extend(catalog.tables.iter().map(|table| (format!("table {}", table.name()), true)));
+    for table in catalog.unmatched.iter().filter(|entry| !entry.is_pattern()) {
+        inspector.new_table(table).await?;
+    }
+    if !setup.is_polled {
+        inspector.publication(&catalog, &config.publication).await?;
+        let has_slot = slot_state(&control, &config.slot).await?.is_some();
+        inspector.found.objects.push((format!("replication slot {}", config.slot), has_slot));
+    }
+    if let Some(role) = &setup.role {
+        inspector.role(role).await?;
+    }
+    Ok(inspector.found)
+}
+
+struct Inspector<'a> {
+    client: &'a Client,
+    user: String,
+    database: String,
+    found: SetupInspection,
+}
+
+impl<'a> Inspector<'a> {
+    async fn new(client: &'a Client) -> Result<Self, ControlError> {
+        let row = client.query_one("select current_user::text, current_database()::text", &[]).await?;
+        Ok(Self { client, user: row.try_get(0)?, database: row.try_get(1)?, found: SetupInspection::default() })
+    }
+
+    /// The result of a query about one name; `None` if it returns no row.
+    async fn holds(&self, query: &str, name: &str) -> Result<Option<bool>, ControlError> {
+        Ok(self.client.query_opt(query, &[&name]).await?.map(|row| row.try_get(0)).transpose()?)
+    }
+
+    fn lacks(&mut self, action: &str, fix: &str) {
+        let problem = format!("role {} cannot {action}. As a superuser or the owner, run `{fix}`", self.user);
+        if !self.found.problems.contains(&problem) {
+            self.found.problems.push(problem);
+        }
+    }
+
+    async fn needs_create_on_database(&mut self, object: &str) -> Result<(), ControlError> {
+        if self.holds("select has_database_privilege($1, 'CREATE')", &self.database).await? == Some(false) {
+            let fix = format!("GRANT CREATE ON DATABASE {} TO {}", identifier(&self.database), identifier(&self.user));
+            self.lacks(&format!("create {object}"), &fix);
+        }
+        Ok(())
+    }
+
+    async fn new_table(&mut self, table: &TableName) -> Result<(), ControlError> {
+        self.found.objects.push((format!("table {table}"), false));
+        let query = "select has_schema_privilege(oid, 'CREATE') and has_schema_privilege(oid, 'USAGE')
+            from pg_namespace where nspname = $1";
+        let schema = &table.schema;
+        match self.holds(query, schema).await? {
+            Some(true) => {}
+            Some(false) => {
+                let fix = format!("GRANT USAGE, CREATE ON SCHEMA {} TO {}", identifier(schema), identifier(&self.user));
+                self.lacks(&format!("create tables in schema {schema}"), &fix);
+            }
+            None => self.needs_create_on_database(&format!("schema {schema}")).await?,
+        }
+        Ok(())
+    }
+
+    async fn publication(&mut self, catalog: &Catalog, name: &str) -> Result<(), ControlError> {
+        let query = "select puballtables or pg_has_role(pubowner, 'USAGE') from pg_publication where pubname = $1";
+        let may_add = self.holds(query, name).await?;
+        self.found.objects.push((format!("publication {name}"), may_add.is_some()));
+        let unpublished = catalog.tables.iter().filter(|table| table.members.iter().all(|one| one.published.is_none()));
+        let unpublished: Vec<_> = unpublished.collect();
+        let adds_tables = !unpublished.is_empty() || catalog.unmatched.iter().any(|entry| !entry.is_pattern());
+        match may_add {
+            None => self.needs_create_on_database(&format!("publication {name}")).await?,
+            Some(false) if adds_tables => {
+                let fix = format!("ALTER PUBLICATION {} OWNER TO {}", identifier(name), identifier(&self.user));
+                self.lacks(&format!("add tables to publication {name}, which it does not own"), &fix);
+            }
+            Some(_) => {}
+        }
+        for table in unpublished {
+            let query = "select pg_has_role(relowner, 'USAGE') from pg_class where oid = $1::oid";
+            if self.holds(query, &table.root().oid.to_string()).await? == Some(false) {
+                let fix = format!("ALTER TABLE {} OWNER TO {}", table.name().quoted(), identifier(&self.user));
+                self.lacks(&format!("publish table {}, which it does not own", table.name()), &fix);
+            }
+        }
+        Ok(())
+    }
+
+    async fn role(&mut self, role: &str) -> Result<(), ControlError> {
+        let exists = self.holds("select true from pg_roles where rolname = $1", role).await?.is_some();
+        self.found.objects.push((format!("role {role}"), exists));
+        let query = "select rolsuper or rolcreaterole from pg_roles where rolname = $1";
+        if !exists && self.holds(query, &self.user).await? == Some(false) {
+            self.lacks(&format!("create role {role}"), &format!("ALTER ROLE {} CREATEROLE", identifier(&self.user)));
+        }
+        Ok(())
+    }
+}
