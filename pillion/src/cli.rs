@@ -6,6 +6,7 @@
 mod bench;
 mod broker;
 mod cdc;
+mod cluster;
 mod config;
 mod connectors;
 mod consume;
@@ -22,21 +23,23 @@ mod log;
 mod outbox;
 mod process;
 mod produce;
+mod profile;
 mod report;
 mod run;
 mod security;
+mod spellings;
 mod status;
 mod text;
 mod topic;
 mod usage_error;
 mod version;
 
-pub(crate) use text::escaped_lines;
+use std::ffi::OsString;
 
 use anyhow::Result;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-/// Events from your Postgres to any Kafka client: a small Kafka-protocol broker and an outbox connector.
+/// A single-node Kafka-compatible broker with a transactional outbox connector for PostgreSQL.
 #[derive(Debug, Parser)]
 #[command(
     name = "pillion",
@@ -45,18 +48,18 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
     subcommand_required = true,
     arg_required_else_help = true,
     after_help = "\
-First steps:
-  pillion demo                                 see all of it work; nothing needs to be installed
-  pillion outbox init --postgres URL --apply   make outbox table, publication and slot
-  pillion doctor --postgres URL                what is missing still, and how to mend it
-  pillion run --postgres URL                   relay its events; the broker is on 127.0.0.1:9092
-  pillion consume outbox.event.order           read them (so does any Kafka client)
+Getting started:
+  pillion demo                                 run a complete example; needs no setup
+  pillion outbox init --postgres URL --apply   create the outbox table, publication and slot
+  pillion doctor --postgres URL                check the setup and show how to fix problems
+  pillion run --postgres URL                   publish the outbox to a broker on 127.0.0.1:9092
+  pillion consume outbox.event.order --read-committed --wait
 
-Exit codes: 0 done, 1 failed (the reason is on standard error), 2 a mistake on the command line,
-130 ended by a second Ctrl-C. NO_COLOR turns colour off; tables are coloured on terminals only.
-Settings: --config FILE (TOML, or Kafka's server.properties) < environment PILLION_* < flags; `pillion config` lists all keys.
-Logs go to standard error: PILLION_LOG sets the level (error, warn, info, debug), and
-PILLION_LOG_FORMAT the form (human, json). Traces go to OTEL_EXPORTER_OTLP_ENDPOINT."
+Settings:    flags override PILLION_* variables, which override --config FILE
+Logs:        on standard error; PILLION_LOG=error|warn|info|debug, PILLION_LOG_FORMAT=human|json
+Traces:      sent to OTEL_EXPORTER_OTLP_ENDPOINT
+Colour:      on terminals, unless NO_COLOR is set
+Exit codes:  0 success, 1 failure, 2 invalid command line, 130 interrupted by a second Ctrl-C"
 )]
 pub(crate) struct CommandLine {
     #[command(subcommand)]
@@ -72,15 +75,20 @@ enum Command {
     Dev(dev::Arguments),
     Demo(demo::Arguments),
     Outbox(outbox::Arguments),
+    #[command(aliases = ["dead-letters", "dlq"])]
     DeadLetter(dead_letter::Arguments),
     Doctor(doctor::Arguments),
     Health(health::Arguments),
+    #[command(alias = "topics")]
     Topic(topic::Arguments),
+    #[command(aliases = ["groups", "consumer-groups"])]
     Group(group::Arguments),
     Produce(produce::Arguments),
     Consume(consume::Arguments),
     Log(log::Arguments),
     Status(status::Arguments),
+    #[command(alias = "profiles")]
+    Profile(profile::Arguments),
     Config(Box<config::Arguments>),
     Bench(bench::Arguments),
     Version(version::Arguments),
@@ -88,15 +96,32 @@ enum Command {
 }
 
 impl CommandLine {
-    /// The process's own; a mistake or a wish for help ends it. Only the command that is named is put together: all of them
-    /// would be a good part of a broker's start.
+    /// Parses the process's arguments. A usage error or `--help` ends the process.
     pub(crate) fn read() -> Self {
-        let named = std::env::args_os().nth(1).unwrap_or_default();
-        let mut command =
+        Self::parse_arguments(std::env::args_os().collect()).unwrap_or_else(|error| usage_error::exit(error))
+    }
+
+    /// Builds only the command that is named, because building all of them would slow a broker's start. A command line
+    /// that is not valid is tried again as another tool's.
+    fn parse_arguments(arguments: Vec<OsString>) -> Result<Self, clap::Error> {
+        let named = arguments.get(1).cloned().unwrap_or_default();
+        let command =
             Some(Self::command()).filter(|all| all.find_subcommand(named).is_some()).unwrap_or_else(Self::whole);
-        let matches = command.try_get_matches_from_mut(std::env::args_os());
-        Self::from_arg_matches_mut(&mut matches.unwrap_or_else(|error| usage_error::exit(error)))
-            .unwrap_or_else(|error| usage_error::exit(error.format(&mut command)))
+        let error = match Self::parse_with(command, arguments.clone()) {
+            Err(error) if error.use_stderr() => error,
+            parsed => return parsed,
+        };
+        let words: Result<Vec<String>, _> = arguments.into_iter().skip(1).map(OsString::into_string).collect();
+        let Ok(words) = words else { return Err(error) };
+        let whole = Self::whole();
+        let translation = spellings::Translation::of(&whole, &words);
+        let translated = translation.arguments().map(OsString::from).collect();
+        Self::parse_with(whole, translated).map_err(|error| translation.add_pointer(error))
+    }
+
+    fn parse_with(mut command: clap::Command, arguments: Vec<OsString>) -> Result<Self, clap::Error> {
+        let mut matches = command.try_get_matches_from_mut(arguments)?;
+        Self::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
     }
 
     /// With every command's flags and description.
@@ -124,12 +149,30 @@ impl CommandLine {
             Command::Consume(arguments) => arguments.execute(),
             Command::Log(arguments) => arguments.execute(),
             Command::Status(arguments) => arguments.execute(),
+            Command::Profile(arguments) => arguments.execute(),
             Command::Config(arguments) => arguments.execute(),
             Command::Bench(arguments) => arguments.execute(),
             Command::Version(arguments) => arguments.execute(),
             Command::Generate(arguments) => arguments.execute(),
         }
     }
+}
+
+/// A command's error as it is printed. An error of the form `failure; fix` gets its cause before the fix.
+pub(crate) fn failure_message(error: &anyhow::Error) -> String {
+    let (mut causes, mut fixes) = (Vec::new(), Vec::new());
+    for link in error.chain() {
+        let text = link.to_string();
+        match text.split_once("; ").filter(|_| link.source().is_some() && !text.contains('\n')) {
+            Some((failure, fix)) => {
+                causes.push(failure.to_owned());
+                fixes.push(format!("; {fix}"));
+            }
+            None => causes.push(text),
+        }
+    }
+    let message = format!("pillion: {}{}", causes.join(": "), fixes.concat());
+    text::escaped_lines(&text::without_library_terms(&message))
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@
 //! ```
 //! Invariant: whatever is wrong is reported in one go, each problem with the place it comes from, and nothing starts.
 
+mod address;
 mod connectors;
 mod debezium;
 mod effective;
@@ -25,8 +26,10 @@ pub(crate) mod redaction;
 mod typed;
 mod values;
 
+pub(crate) use address::{KAFKA_PORT, bootstrap_servers, with_port};
 pub(crate) use connectors::{NO_DATABASE, NamedConnector};
 pub(crate) use effective::effective;
+pub(crate) use file::read_toml;
 pub(crate) use fixed::FixedSettings;
 pub(crate) use keys::{
     AUTO_INIT, BOOTSTRAP_SERVERS, Change, Key, LISTENERS, LOG_DIRS, POSTGRES_URL, PUBLICATION_NAME, Part, SLOT_NAME,

@@ -25,7 +25,7 @@ pub(crate) async fn create(configuration: &Configuration) -> Result<()> {
     let mut config = config.clone();
     config.listeners =
         vec![ListenerConfig { name: "PLAINTEXT".to_owned(), bind: "127.0.0.1:0".to_owned(), advertised: None }];
-    let broker = Broker::start(config).await.context("the broker cannot start")?;
+    let broker = Broker::start(config).await?;
     if let Err(error) = request(broker.address().to_string(), configuration.initial_topics.clone()).await {
         tracing::error!("KAFKA_CREATE_TOPICS: {error:#}");
     }

@@ -26,10 +26,10 @@ use std::process::ExitCode;
 fn main() -> ExitCode {
     match cli::CommandLine::read().execute() {
         Ok(()) => ExitCode::SUCCESS,
-        // `pillion consume … | head`: whoever read us has seen enough.
+        // `pillion consume … | head`: the reader has seen enough.
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
-            pillion_trace_context::telemetry::write_stderr(&cli::escaped_lines(&format!("pillion: {error:#}")));
+            pillion_trace_context::telemetry::write_stderr(&cli::failure_message(&error));
             ExitCode::FAILURE
         }
     }

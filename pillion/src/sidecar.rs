@@ -6,38 +6,60 @@
 //! and ends last, so that it can say what is not there yet, or any more.
 
 use std::collections::HashMap;
-use std::io::Write;
+use std::io::{IsTerminal, Write};
 use std::net::SocketAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow};
 use pillion_broker::{Broker, BrokerConfig, RunningBroker};
-use pillion_cdc::{Connector, ConnectorConfig, ConnectorError};
+use pillion_cdc::{Connector, ConnectorConfig, ConnectorError, StartError};
 use pillion_client::SecurityConfig;
 use pillion_console::{Cluster, Console, Watched, WatchedConnector};
-use pillion_trace_context::telemetry;
+use pillion_trace_context::telemetry::{self, LogFormat, TelemetrySettings};
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
+use crate::config::redaction::escaped;
 use crate::config::{Configuration, NamedConnector};
 use crate::reloading::{Reloading, Reread};
 
 /// Spans of this target are there for the log's lines only and are not exported: they last as long as the process.
 const LOG_CONTEXT: &str = "log_context";
 
+const CRASHED: &str = "the connector crashed";
+
 /// What runs. Stop it: dropping it ends the process's work without waiting for it.
 pub(crate) struct Sidecar {
     broker: Option<RunningBroker>,
     connectors: Connectors,
     console: Option<Console>,
+    data_directory: Option<DataDirectory>,
+}
+
+/// The broker's data directory, for messages.
+struct DataDirectory {
+    /// Absolute, because the usual mistake is another working directory.
+    path: PathBuf,
+    was_empty: bool,
+}
+
+/// A running connector, for messages.
+#[derive(Default)]
+struct ConnectorLabel {
+    /// `None` for the connector of the plain keys.
+    name: Option<String>,
+    /// Its database, slot and brokers.
+    route: String,
+    uses_own_broker: bool,
 }
 
 /// Connectors at work, and what each is called in messages.
 #[derive(Default)]
 struct Connectors {
     tasks: JoinSet<Result<(), ConnectorError>>,
-    names: HashMap<Id, String>,
+    labels: HashMap<Id, ConnectorLabel>,
     stop: CancellationToken,
     /// Where the console looks, if there is one.
     watched: Watched,
@@ -58,21 +80,21 @@ impl Sidecar {
         if let Some(budget) = options.memory_budget {
             crate::allocator::fit_to(budget);
         }
-        let console =
-            Console::start_with(&configuration.console, &options).await.context("the console cannot start")?;
+        let console = Console::start_with(&configuration.console, &options).await?;
         let watched = console.as_ref().map(Console::watched).cloned().unwrap_or_default();
+        let data_directory = configuration.broker.as_ref().map(DataDirectory::of);
         let broker = match configuration.broker {
             Some(config) => {
                 watched.broker_is_coming();
-                Some(Broker::start(config).await.context("the broker cannot start")?)
+                Some(Broker::start(config).await?)
             }
             None => None,
         };
         for (name, address) in broker.iter().flat_map(|broker| broker.addresses()) {
-            tracing::info!(listener = name, %address, "broker answers");
+            tracing::info!(listener = name, %address, "broker is listening");
         }
         let connectors = Connectors { watched: watched.clone(), ..Connectors::default() };
-        let mut sidecar = Self { broker, connectors, console };
+        let mut sidecar = Self { broker, connectors, console, data_directory };
         if let (Some(broker), Some(address)) = (&sidecar.broker, sidecar.broker_address()) {
             let security = SecurityConfig::default();
             watched.show_cluster(Cluster { bootstrap_servers: vec![address.to_string()], security });
@@ -125,11 +147,43 @@ impl Sidecar {
     /// # Errors
     /// Always, with the reason.
     pub(crate) async fn ended(&mut self) -> Result<()> {
-        let Some((name, ended)) = self.connectors.next().await else { return std::future::pending().await };
-        match ended.with_context(|| format!("{name} broke off"))? {
-            Ok(()) => Err(anyhow!("{name} ended although nobody stopped it")),
-            Err(error) => Err(anyhow::Error::new(error).context(format!("{name} cannot go on"))),
+        let Some((label, ended)) = self.connectors.next().await else { return std::future::pending().await };
+        let directory = self.data_directory.as_ref().filter(|_| label.uses_own_broker);
+        let error = match ended {
+            Ok(Ok(())) => anyhow!("the connector stopped unexpectedly"),
+            Ok(Err(error)) => match (&error, directory) {
+                (ConnectorError::Start(StartError::NoProgress { slot, .. }), Some(directory)) => {
+                    directory.explain(slot, &error)
+                }
+                _ => error.into(),
+            },
+            Err(error) => anyhow::Error::new(error).context(CRASHED),
+        };
+        Err(label.attribute(error))
+    }
+
+    /// Prints what is running to standard error. Among JSON logs it is one more JSON line, so that parsers keep working.
+    fn print_banner(&self) {
+        let version = env!("CARGO_PKG_VERSION");
+        let listeners = self.broker.iter().flat_map(RunningBroker::addresses).map(|(_, address)| address.to_string());
+        let kafka = self.broker.as_ref().map(|_| listeners.collect::<Vec<_>>().join(", "));
+        let data_directory = self.data_directory.as_ref().map(|directory| directory.path.display().to_string());
+        let console = self.console_address().map(|address| format!("http://{address}"));
+        let format = TelemetrySettings::from_environment("pillion", version).ok().and_then(|read| read.log_format);
+        if !format.map_or_else(|| std::io::stderr().is_terminal(), |format| format == LogFormat::Human) {
+            return tracing::info!(version, kafka, data_directory, console, "pillion started");
         }
+        let connector = |label: &ConnectorLabel| match &label.name {
+            Some(name) => format!("{name}: {}", label.route),
+            None => label.route.clone(),
+        };
+        let mut connectors: Vec<String> = self.connectors.labels.values().map(connector).collect();
+        connectors.sort();
+        let rows = [("Kafka", kafka), ("Data directory", data_directory), ("Web console", console)].into_iter();
+        let rows = rows.chain(connectors.into_iter().map(|connector| ("Connector", Some(connector))));
+        let lines: String =
+            rows.filter_map(|(name, value)| Some(format!("  {name:16}{}\n", escaped(&value?)))).collect();
+        telemetry::write_stderr(&format!("\npillion {version} started. Press Ctrl-C to stop it.\n{lines}"));
     }
 
     /// Stops the connectors, then the broker.
@@ -140,12 +194,9 @@ impl Sidecar {
         let mut outcome = Ok(());
         self.connectors.watched.stopping();
         self.connectors.stop.cancel();
-        while let Some((name, ended)) = self.connectors.next().await {
-            let ended = match ended {
-                Ok(ended) => ended.with_context(|| format!("{name} did not stop cleanly")),
-                Err(error) => Err(anyhow::Error::new(error).context(format!("{name} broke off"))),
-            };
-            outcome = outcome.and(ended);
+        while let Some((label, ended)) = self.connectors.next().await {
+            let ended = ended.context(CRASHED).and_then(|ended| ended.context("the connector did not stop cleanly"));
+            outcome = outcome.and(ended.map_err(|error| label.attribute(error)));
         }
         if let Some(broker) = self.broker {
             let closed = broker.shutdown().await.context("the broker did not stop cleanly");
@@ -155,6 +206,35 @@ impl Sidecar {
             console.stop().await;
         }
         outcome
+    }
+}
+
+impl DataDirectory {
+    fn of(config: &BrokerConfig) -> Self {
+        let path = std::path::absolute(&config.data_directory).unwrap_or_else(|_| config.data_directory.clone());
+        Self { was_empty: !path.join("meta.properties").exists(), path }
+    }
+
+    /// Explains a used slot without a progress record. A failed start initializes the directory, so the next one
+    /// does not find it empty.
+    fn explain(&self, slot: &str, error: &ConnectorError) -> anyhow::Error {
+        let state = if self.was_empty { "was empty" } else { "has no record of this connector" };
+        anyhow!(
+            "the data directory {} {state}, but replication slot {slot} has been used before. The likely cause is a \
+             different working directory or --data-dir, or a lost volume. Start again with the previous data \
+             directory. If it is lost, see docs/operations.md#recover-a-lost-volume.\nDetails: {error}",
+            self.path.display()
+        )
+    }
+}
+
+impl ConnectorLabel {
+    /// Adds the connector's name to its error, if it has one.
+    fn attribute(&self, error: anyhow::Error) -> anyhow::Error {
+        match &self.name {
+            Some(name) => error.context(format!("connector {name}")),
+            None => error,
+        }
     }
 }
 
@@ -170,7 +250,7 @@ impl Connectors {
         };
         let brokers = config.bootstrap_servers.join(",");
         span.in_scope(|| {
-            tracing::info!(database = %config.postgres, slot = config.slot, broker = brokers, "connector starts");
+            tracing::info!(database = %config.postgres, slot = config.slot, broker = brokers, "connector is starting");
         });
         let (bootstrap_servers, security) = (config.bootstrap_servers.clone(), config.security.clone());
         self.watched.show_cluster(Cluster { bootstrap_servers, security });
@@ -179,18 +259,18 @@ impl Connectors {
             status: config.status.clone(),
             config: Arc::new(config.clone()),
         });
+        let route = format!("{}, slot {}, to {brokers}", config.postgres, config.slot);
         let task = self.tasks.spawn(Connector::run_on_thread(config, self.stop.clone()).instrument(span));
-        let called = name.map_or_else(|| "the connector".to_owned(), |name| format!("the connector {name}"));
-        self.names.insert(task.id(), called);
+        self.labels.insert(task.id(), ConnectorLabel { name, route, uses_own_broker: broker.is_some() });
     }
 
     /// The next one that ends; `None` when none is left. Dropping the future takes nothing.
-    async fn next(&mut self) -> Option<(String, Result<Result<(), ConnectorError>, JoinError>)> {
+    async fn next(&mut self) -> Option<(ConnectorLabel, Result<Result<(), ConnectorError>, JoinError>)> {
         let (id, ended) = match self.tasks.join_next_with_id().await? {
             Ok((id, ended)) => (id, Ok(ended)),
             Err(error) => (error.id(), Err(error)),
         };
-        Some((self.names.remove(&id).unwrap_or_default(), ended))
+        Some((self.labels.remove(&id).unwrap_or_default(), ended))
     }
 }
 
@@ -199,7 +279,7 @@ impl Connectors {
 pub(crate) async fn run(configuration: Configuration, reread: Reread, stop: CancellationToken) -> Result<()> {
     let mut reloading = Reloading::new(reread, configuration.fixed.clone())?;
     let mut sidecar = Sidecar::start(configuration).await?;
-    let outcome = match sidecar.announce() {
+    let outcome = match sidecar.announce().map(|()| sidecar.print_banner()) {
         Ok(()) => loop {
             tokio::select! {
                 () = stop.cancelled() => break Ok(()),

@@ -109,7 +109,7 @@ fn two_brokers_cannot_have_one_data_directory() {
     let second = run(&["broker", "--data-dir", directory.path().to_str().unwrap(), "--listen", "127.0.0.1:0"]);
     assert_eq!(second.status.code(), Some(1));
     assert!(second.stdout.is_empty(), "an address is printed only by a broker that answers");
-    assert!(text(&second.stderr).contains("the broker cannot start"), "{}", text(&second.stderr));
+    assert!(text(&second.stderr).contains("is in use by another process"), "{}", text(&second.stderr));
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn a_topic_is_altered_and_its_records_deleted() {
     assert_eq!(refused.status.code(), Some(1));
     assert!(text(&refused.stderr).contains("INVALID_CONFIG"), "{}", text(&refused.stderr));
     let deleted = run(&["topic", "records", "delete", "orders", "--before", "end", "-b", &bootstrap]);
-    let expected = "orders-0 begins at 0\norders-1 begins at 0\norders-2 begins at 0\n";
+    let expected = "orders-0 starts at offset 0\norders-1 starts at offset 0\norders-2 starts at offset 0\n";
     assert_eq!(text(&deleted.stdout), expected, "{}", text(&deleted.stderr));
     let beyond = run(&["topic", "records", "delete", "orders", "--partition", "1", "--before", "7", "-b", &bootstrap]);
     assert!(text(&beyond.stderr).contains("OFFSET_OUT_OF_RANGE"), "{}", text(&beyond.stderr));

@@ -116,7 +116,7 @@ fn verify_says_sound_with_0_and_what_is_wrong_with_1() {
     let kafka = KafkaFixture::unpack();
     let sound = log(&["verify"], &kafka.data());
     assert_eq!(sound.status.code(), Some(0), "{}", text(&sound.stdout));
-    assert!(text(&sound.stdout).contains(": sound; 15 partitions, "), "{}", text(&sound.stdout));
+    assert!(text(&sound.stdout).contains(": valid; 15 partitions, "), "{}", text(&sound.stdout));
     assert!(!text(&sound.stdout).contains("note: "));
     assert!(text(&log(&["verify", "--notes"], &kafka.data()).stdout).starts_with("note: "));
 
@@ -133,10 +133,10 @@ fn verify_says_sound_with_0_and_what_is_wrong_with_1() {
     assert_eq!(lines.last().unwrap()["sound"], false);
 
     let words = log(&["verify"], file.parent().unwrap());
-    assert!(text(&words.stdout).contains("DAMAGE: ") && text(&words.stdout).contains("  to do: set "), "{words:?}");
+    assert!(text(&words.stdout).contains("DAMAGE: ") && text(&words.stdout).contains("  fix: set "), "{words:?}");
     let dumped = log(&["dump", "--records"], &file);
     assert_eq!(dumped.status.code(), Some(1));
-    assert!(text(&dumped.stdout).contains(" WRONG\n"), "{}", text(&dumped.stdout));
+    assert!(text(&dumped.stdout).contains(" INVALID\n"), "{}", text(&dumped.stdout));
 
     let missing = log(&["verify"], Path::new("no such directory"));
     assert_eq!(missing.status.code(), Some(1));

@@ -14,21 +14,21 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 use pillion_client::ProducerConfig;
 
-use super::flags::ClusterFlags;
+use super::cluster::ClusterFlags;
 use super::process::{self, Kind};
 use super::produce::{AcksFlag, Codec};
 
-/// Measure produce, fetch, round trips and an outbox's way, against any Kafka cluster
+/// Measure throughput and latency on pillion or any Kafka cluster
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   pillion bench produce --records 1000000 --size 1024
   pillion bench fetch -b kafka-1:9092
   pillion bench round-trip --records 1000
-  pillion bench outbox --postgres URL                a connector must be running for it
+  pillion bench outbox --postgres URL                needs a running connector
   pillion bench produce --acks 1 -z zstd --json
 
-The client runs in this process and shares the machine's cores with a broker beside it.")]
+The results include the client's own work. It shares the CPUs with a broker on the same machine.")]
 pub(super) struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -45,10 +45,10 @@ enum Command {
 /// What every measurement takes.
 #[derive(Debug, Clone, Args)]
 struct Load {
-    /// Bytes of a record's value
+    /// Size of each record's value
     #[arg(long, value_name = "BYTES", default_value_t = 1024, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     size: u32,
-    /// Partitions of the topic
+    /// Number of partitions of the temporary topic
     #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = clap::value_parser!(i32).range(1..=1_000))]
     partitions: i32,
     /// Print JSON
@@ -56,20 +56,20 @@ struct Load {
     json: bool,
 }
 
-/// Send records as fast as they are taken
+/// Measure produce throughput
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   pillion bench produce --records 1000000 --size 1024
   pillion bench produce --acks 1 -z zstd --partitions 6 --json")]
 struct Produce {
-    /// How many
+    /// Number of records
     #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1..))]
     records: u64,
-    /// What counts as delivered
+    /// Required acknowledgement
     #[arg(long, value_enum, default_value = "all")]
     acks: AcksFlag,
-    /// Compress batches; values are random letters, which compress a little
+    /// Compression codec; values are random letters, which compress a little
     #[arg(short = 'z', long, value_enum, default_value = "none")]
     compression: Codec,
     #[command(flatten)]
@@ -78,14 +78,14 @@ struct Produce {
     cluster: ClusterFlags,
 }
 
-/// Read records back as fast as they come
+/// Measure fetch throughput
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   pillion bench fetch
   pillion bench fetch -b kafka-1:9092 --records 1000000 --json")]
 struct Fetch {
-    /// How many
+    /// Number of records
     #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 200_000, value_parser = clap::value_parser!(u64).range(1..))]
     records: u64,
     #[command(flatten)]
@@ -94,17 +94,17 @@ struct Fetch {
     cluster: ClusterFlags,
 }
 
-/// Send a record and wait until a consumer has it, one after another
+/// Measure the latency from producer to consumer, one record at a time
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   pillion bench round-trip --records 1000
   pillion bench round-trip --acks 1 --size 100 --json")]
 struct RoundTrip {
-    /// How many
+    /// Number of records
     #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 500, value_parser = clap::value_parser!(u64).range(1..))]
     records: u64,
-    /// What counts as delivered
+    /// Required acknowledgement
     #[arg(long, value_enum, default_value = "all")]
     acks: AcksFlag,
     #[command(flatten)]

@@ -8,7 +8,7 @@ use super::process::{self, Kind};
 use crate::config::Parts;
 use crate::{initial_topics, sidecar, signals};
 
-/// Run the broker alone
+/// Run only the broker
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -16,12 +16,12 @@ Examples:
   pillion broker --data-dir /var/lib/pillion --listen 127.0.0.1:0
   pillion broker --set num.partitions=3 --set log.durability=async
   pillion broker --listen 127.0.0.1:9092 --listener DOCKER://0.0.0.0:9094=pillion:9094
-  pillion broker --set kafka.environment=true   in place of a Kafka image: reads KAFKA_* variables
+  pillion broker --set kafka.environment=true   replace a Kafka image: reads KAFKA_* variables
 
-The first line on standard output is the bound address, printed once the broker answers.
-Each listener tells its clients its own advertised address. A listener bound to every address
-(0.0.0.0, ::) never advertises that: without =ADVERTISED it advertises this machine's host
-name if that resolves here, else 127.0.0.1, and warns.")]
+Once the broker is ready, its address is the first line on standard output.
+Each listener advertises its own address to clients. A listener on a wildcard address (0.0.0.0 or
+::) without =ADVERTISED advertises this machine's host name, or 127.0.0.1 if that name does not
+resolve, and logs a warning.")]
 pub(super) struct Arguments {
     #[command(flatten)]
     broker: BrokerFlags,

@@ -8,7 +8,7 @@ use super::process::{self, Kind};
 use crate::config::Parts;
 use crate::{sidecar, signals};
 
-/// Run the outbox connector alone, against pillion's broker or an Apache Kafka cluster
+/// Run only the outbox connector, publishing to pillion or any Kafka cluster
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -16,13 +16,13 @@ Examples:
   pillion cdc --postgres URL --bootstrap kafka-1:9092,kafka-2:9092 --table orders.outbox
   pillion cdc --postgres URL --set 'route.topic.replacement=events.${routedByValue}'
 
-Several outboxes, each with a slot of its own, in one process: in the --config file a table for each,
+To run several connectors in one process, give each a table in the --config file:
   [connector.orders]
   postgres.url = \"postgresql://…/orders\"
-which inherits whatever it does not say from the plain keys (slot: pillion_orders).
+Each inherits the top-level settings and gets its own slot, here pillion_orders.
 
-The database needs wal_level=logical, a publication with the outbox table, and a replication slot:
-`pillion outbox init` prints or makes them, --auto-init makes them at the start.
+The database needs wal_level=logical, a publication with the outbox table, and a replication slot.
+`pillion outbox init --apply` creates them, and so does --auto-init at startup.
 
 A connector's fatal error ends the process. With --set on.failure=pause the connector is retried
 instead, and the other connectors keep running.")]

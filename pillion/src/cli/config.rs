@@ -14,27 +14,27 @@ use super::flags::{BrokerFlags, ConfigurationFlags, ConnectorFlags};
 use super::text::Table;
 use crate::config::{self, Change, Configuration, Layers, Part, Parts};
 
-/// Show every setting in force and where it comes from
+/// Show the effective settings and their sources
 #[derive(Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,
     after_help = "\
 Examples:
-  pillion config                                  the defaults, and what the environment changes
-  pillion config --config pillion.toml --changed  what a file and the environment change
+  pillion config                                  all settings with their effective values
+  pillion config --config pillion.toml --changed  only those that differ from the defaults
   pillion config --set num.partitions=3 --json
-  pillion config check --config server.properties every problem at once, for a deployment's gate
-  pillion config keys                             every key, what it takes and what for
-  pillion config loggers --set pillion_cdc=DEBUG  what a running broker logs
+  pillion config check --config server.properties report every problem in a configuration
+  pillion config keys                             describe every setting
+  pillion config loggers --set pillion_cdc=DEBUG  change a running broker's log level
 
-Takes the flags of `pillion run`. Passwords are not shown."
+This command accepts the flags of `pillion run`. Passwords are not shown."
 )]
 pub(super) struct Arguments {
     #[command(subcommand)]
     command: Option<Command>,
     #[command(flatten)]
     source: Source,
-    /// Only what differs from the defaults
+    /// Show only settings that differ from the defaults
     #[arg(long)]
     changed: bool,
     /// Print JSON
@@ -68,7 +68,7 @@ Examples:
   pillion config check --config debezium-connector.json
   pillion config check --config /etc/kafka/server.properties --json
 
-The exit code is 1 when something is wrong: every problem is shown.")]
+Every problem is reported. The exit code is 1 if there is any.")]
 struct Check {
     #[command(flatten)]
     source: Source,
@@ -77,14 +77,14 @@ struct Check {
     json: bool,
 }
 
-/// List every key: type, default, when a change takes effect, and what it is for
+/// List every setting with its type, default and description
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   pillion config keys
   pillion config keys --markdown > docs/configuration.md")]
 struct Keys {
-    /// Print docs/configuration.md
+    /// Print the reference page, docs/configuration.md
     #[arg(long)]
     markdown: bool,
     /// Print JSON
@@ -115,7 +115,7 @@ impl Arguments {
             writeln!(stdout, "{}", Value::from_iter(list))?;
             return Ok(());
         }
-        let mut table = Table::new(["KEY", "VALUE", "FROM"]);
+        let mut table = Table::new(["KEY", "VALUE", "SOURCE"]);
         for setting in effective {
             table.push([setting.key, setting.value.unwrap_or_default(), setting.origin.to_string()]);
         }
@@ -149,13 +149,13 @@ impl Check {
             warnings.iter().try_for_each(|warning| writeln!(stdout, "warning: {warning}"))?;
             problems.iter().try_for_each(|problem| writeln!(stdout, "problem: {problem}"))?;
             if problems.is_empty() {
-                writeln!(stdout, "the configuration can be used")?;
+                writeln!(stdout, "the configuration is valid")?;
             }
         }
         match problems.len() {
             0 => Ok(()),
-            1 => bail!("the configuration cannot be used: one problem"),
-            count => bail!("the configuration cannot be used: {count} problems"),
+            1 => bail!("the configuration has one problem"),
+            count => bail!("the configuration has {count} problems"),
         }
     }
 }
@@ -183,7 +183,7 @@ impl Keys {
             writeln!(stdout, "{}", Value::from_iter(list))?;
             return Ok(());
         }
-        let mut table = Table::new(["KEY", "TYPE", "DEFAULT", "CHANGE", "FOR"]);
+        let mut table = Table::new(["KEY", "TYPE", "DEFAULT", "APPLIES", "DESCRIPTION"]);
         for key in config::keys() {
             let default = key.default.unwrap_or("-").to_owned();
             let texts = [key.name, key.kind, &default, change(key.change), key.purpose];

@@ -6,7 +6,9 @@ use anyhow::{Result, bail};
 use clap::Args;
 use pillion_cdc::ConnectorConfig;
 
+use super::cluster::BOOTSTRAP_ALIASES;
 use super::flags::{ConfigurationFlags, SourceFlags};
+use super::profile::store::Profiles;
 use crate::config::{self, Configuration, Layers, Parts};
 
 /// The database, the cluster and the settings of one connector or several.
@@ -14,9 +16,12 @@ use crate::config::{self, Configuration, Layers, Parts};
 pub(super) struct ConnectorsFlags {
     #[command(flatten)]
     source: SourceFlags,
-    /// The brokers it publishes to; more than one with commas
-    #[arg(long, value_name = "HOST:PORT")]
+    /// Brokers that the connector publishes to, separated by commas
+    #[arg(short, long, aliases = BOOTSTRAP_ALIASES, value_name = "HOST[:PORT]")]
     bootstrap: Option<String>,
+    /// Use the address and credentials of a saved profile instead of the configured ones
+    #[arg(long, value_name = "NAME")]
+    profile: Option<String>,
     #[command(flatten)]
     configuration: ConfigurationFlags,
 }
@@ -33,8 +38,12 @@ impl ConnectorsFlags {
     /// All that are meant, one at least.
     pub(super) fn all(&self) -> Result<Vec<Chosen>> {
         let parts = Parts { broker: false, connector: true };
+        let profile = self.profile.as_ref().map(|name| Profiles::load()?.get(name).cloned()).transpose()?;
         let layers = self.configuration.layers(parts, |layers| {
             self.source.add_to(layers);
+            for (key, value) in profile.iter().flat_map(|profile| profile.settings()) {
+                layers.add_flag("--profile", key, value.to_owned());
+            }
             if let Some(bootstrap) = &self.bootstrap {
                 layers.add_flag("--bootstrap", config::BOOTSTRAP_SERVERS, bootstrap.clone());
             }
@@ -44,7 +53,7 @@ impl ConnectorsFlags {
         let plain = self.source.connector.clone().unwrap_or_else(|| "default".to_owned());
         let chosen = listed(configuration, plain);
         if chosen.is_empty() {
-            bail!("the configuration has no connector");
+            bail!("the configuration has no connector; name a database with --postgres URL");
         }
         Ok(chosen)
     }

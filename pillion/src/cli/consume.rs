@@ -1,5 +1,6 @@
 //! `pillion consume`: records of topics on standard output.
 
+mod aborted;
 mod assigned;
 mod document;
 mod filter;
@@ -8,8 +9,10 @@ mod limits;
 mod member;
 mod printing;
 mod range;
+mod waiting;
 
 use std::io::IsTerminal;
+use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
@@ -19,12 +22,14 @@ use tokio_util::sync::CancellationToken;
 pub(super) use self::document::{json as record_document, write_pretty};
 pub(super) use self::limits::{budget_share, consumer_config, consumer_limits, with_advice};
 
+use self::aborted::AbortedNotice;
 use self::assigned::Range;
 use self::filter::Filter;
 use self::format::Format;
 use self::printing::{Printer, Style};
 use self::range::{Start, Stop};
-use super::flags::ClusterFlags;
+use super::cluster::ClusterFlags;
+use super::duration;
 use super::process::{self, Kind};
 use crate::signals;
 
@@ -32,57 +37,69 @@ use crate::signals;
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion consume outbox.event.order                everything, then what comes
-  pillion consume orders --from end                 only what comes
-  pillion consume orders --from -10 --exit-at-end   the last ten of each partition
+  pillion consume outbox.event.order --read-committed   all committed records, then new ones
+  pillion consume orders --from end                     only new records
+  pillion consume orders --from -10 --exit-at-end       the last ten of each partition
+  pillion consume orders --from 15m                     the last 15 minutes, then new records
   pillion consume orders --from 2026-01-31T12:00:00Z --to 2026-01-31T13:00:00Z
   pillion consume orders --key 42 --header type=OrderPlaced --pretty
-  pillion consume orders --group billing            as a member; what is printed is committed
-  pillion consume orders -n 1 --json                one record with key, headers and time
+  pillion consume orders --group billing                join a group and commit what is printed
+  pillion consume orders --wait -n 1 --json             wait for the topic, then print one record
   pillion consume orders -f '%p %o %k %h %s\\n'
 
-Format (-f), as in kcat: %s value, %S its length, %R its length as four bytes, %k key,
-%K its length, %t topic, %p partition, %o offset, %T timestamp in ms, %h headers, %% a percent
-sign; \\n, \\t, \\r, \\x41 and \\65 for A, and any other sign for itself.
+Format (-f), as in kcat: %s value, %S value length, %R value length as four bytes, %k key,
+%K key length, %t topic, %p partition, %o offset, %T timestamp in ms, %h headers, %% a percent
+sign. The escapes are \\n, \\t, \\r, and \\x41 or \\65 for a byte.
 A null key or value prints nothing; its length is -1. On a terminal, control characters in
 records are escaped; a pipe or a file gets their exact bytes.")]
 pub(super) struct Arguments {
     /// Topics to read
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Where to begin: start, end, an offset, -N for the last N of each partition, or a time
-    #[arg(short = 'o', long, value_name = "WHERE", default_value = "start", allow_hyphen_values = true)]
+    /// Start position: start, end, an offset, -N for the last N records of each partition, a time, or an age such as 15m
+    #[arg(short = 'o', long, value_name = "POSITION", default_value = "start", allow_hyphen_values = true)]
     from: Start,
-    /// Where to end, before: end (as it is when the command begins), an offset, or a time
-    #[arg(long, value_name = "WHERE")]
+    /// Stop before this position: end (the end when the command starts), an offset, a time, or an age
+    #[arg(long, value_name = "POSITION")]
     to: Option<Stop>,
-    /// Only these partitions; may be repeated
+    /// Read only this partition; can be repeated
     #[arg(short, long = "partition", value_name = "PARTITION", value_parser = clap::value_parser!(i32).range(0..))]
     partitions: Vec<i32>,
-    /// End after so many records
+    /// Exit after this many records
     #[arg(short = 'n', long, value_name = "COUNT")]
     count: Option<u64>,
-    /// End where the partitions ended when the command began: --to end
+    /// Exit at the end that each partition had when the command started; the same as --to end
     #[arg(short, long, conflicts_with = "to")]
     exit_at_end: bool,
-    /// Read as a member of this group, from what it has committed, and commit what is printed; --from start or end
-    /// is for partitions of which nothing is committed
+    /// Join this consumer group, resume at its committed offsets, and commit what is printed. --from start or end
+    /// applies to partitions without a committed offset
     #[arg(short = 'G', long, value_name = "GROUP", conflicts_with_all = ["partitions", "to"])]
     group: Option<String>,
     #[command(flatten)]
     filter: Filter,
-    /// How to print a record
+    /// Output format of each record
     #[arg(short, long, value_name = "FORMAT", default_value = "%s\\n")]
     format: Format,
-    /// Print one JSON object a line
+    /// Print one JSON object per line
     #[arg(short = 'J', long, conflicts_with = "format")]
     json: bool,
-    /// Print each record over several lines, JSON indented
+    /// Print each record on several lines, with JSON values indented
     #[arg(long, conflicts_with_all = ["format", "json"])]
     pretty: bool,
-    /// Leave out records of transactions that are not committed
+    /// Skip the records of aborted and open transactions (isolation.level=read_committed)
     #[arg(long)]
     read_committed: bool,
+    /// Wait until the broker is up and the topics exist: for up to a day, or as long as --wait=DURATION says
+    #[arg(
+        short,
+        long,
+        value_name = "DURATION",
+        num_args = 0..=1,
+        default_missing_value = "1d",
+        require_equals = true,
+        value_parser = duration::parse
+    )]
+    wait: Option<Duration>,
     #[command(flatten)]
     cluster: ClusterFlags,
 }
@@ -91,7 +108,14 @@ impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
         process::run(Kind::Tool, async {
             let stop = signals::stop_on_signal()?;
-            let client = self.cluster.connect().await?;
+            let cluster = self.cluster.resolve()?;
+            let client = match self.wait {
+                Some(limit) => match stop.run_until_cancelled(waiting::connect(&cluster, &self.topics, limit)).await {
+                    Some(connected) => connected?,
+                    None => return Ok(()),
+                },
+                None => cluster.connect().await?,
+            };
             let outcome = self.consume(&client, &stop).await;
             client.shutdown().await;
             outcome
@@ -107,13 +131,15 @@ impl Arguments {
             (_, true) => Style::Pretty,
             _ => Style::Format(self.format.clone().escaping(std::io::stdout().is_terminal())),
         };
-        let mut printer = Printer { style, filter: self.filter.clone(), left: self.count.unwrap_or(u64::MAX) };
+        let warns = !self.read_committed && std::io::stderr().is_terminal();
+        let aborted = warns.then(|| AbortedNotice::new(limits::record_counter(client)));
+        let mut printer = Printer { style, filter: self.filter.clone(), left: self.count.unwrap_or(u64::MAX), aborted };
         if let Some(group) = &self.group {
             let offset_reset = match self.from {
                 Start::Beginning => OffsetReset::Earliest,
                 Start::End => OffsetReset::Latest,
                 _ => anyhow::bail!(
-                    "--from with --group is start or end; `pillion group reset-offsets` puts a group elsewhere"
+                    "with --group, --from must be start or end; use `pillion group reset-offsets` for another position"
                 ),
             };
             let topics = self.topics.clone();

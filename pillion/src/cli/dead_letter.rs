@@ -11,8 +11,8 @@ use pillion_cdc::outbox::DeadLetter;
 use serde_json::{Value, json};
 
 use self::found::{Found, LETTERS_MAX, Place, held_bytes_max, locate, read, scan};
+use super::cluster::ClusterFlags;
 use super::consume::{record_document, write_pretty};
-use super::flags::ClusterFlags;
 use super::process::{self, Kind};
 use super::text::{Table, instant, write_json};
 
@@ -30,7 +30,7 @@ Examples:
   pillion dead-letter show 0:17                       partition 0, offset 17
   pillion dead-letter replay 0:17 --postgres URL --bootstrap H:9092 --column 'payload={\"total\": 100}'
 
-Rows come here with on.error=dead-letter.")]
+With on.error=dead-letter, the connector writes such rows to the dead-letter topic.")]
 pub(super) struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -38,48 +38,49 @@ pub(super) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    #[command(alias = "ls")]
     List(List),
     Show(Show),
     Replay(replay::Replay),
 }
 
-/// List dead letters with what was wrong
+/// List dead letters with the reason for each
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   pillion dead-letter list
   pillion dead-letter list --table public.outbox --reason topic --json")]
 struct List {
-    /// The topic they are on (dead.letter.topic)
+    /// Dead-letter topic (dead.letter.topic)
     #[arg(long, value_name = "TOPIC", default_value = DEFAULT_TOPIC)]
     topic: String,
-    /// Only of this table
+    /// List only rows of this table
     #[arg(long, value_name = "SCHEMA.TABLE")]
     table: Option<String>,
-    /// Only those whose reason has this text in it
+    /// List only rows whose reason contains this text
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
-    /// Print one JSON object a line
+    /// Print one JSON object per line
     #[arg(short = 'J', long)]
     json: bool,
     #[command(flatten)]
     cluster: ClusterFlags,
 }
 
-/// Show dead letters whole, with the row
+/// Show dead letters in full, including the row
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   pillion dead-letter show 0:17 0:18
   pillion dead-letter show 0:17 --json")]
 struct Show {
-    /// Partition and offset
+    /// Positions, as `pillion dead-letter list` shows them
     #[arg(required = true, value_name = "PARTITION:OFFSET")]
     places: Vec<Place>,
-    /// The topic they are on (dead.letter.topic)
+    /// Dead-letter topic (dead.letter.topic)
     #[arg(long, value_name = "TOPIC", default_value = DEFAULT_TOPIC)]
     topic: String,
-    /// Print one JSON object a line
+    /// Print one JSON object per line
     #[arg(short = 'J', long)]
     json: bool,
     #[command(flatten)]
@@ -131,7 +132,7 @@ impl List {
     fn print(&self, mut page: Vec<((i64, Place), Value)>) -> Result<()> {
         page.sort_unstable_by_key(|(order, _)| *order);
         let mut stdout = BufWriter::new(std::io::stdout().lock());
-        let mut table = Table::new(["PLACE", "TIME", "TABLE", "LSN", ">ORDINAL", "ID", "REASON"]);
+        let mut table = Table::new(["POSITION", "TIME", "TABLE", "LSN", ">ORDINAL", "ID", "REASON"]);
         for ((timestamp_ms, place), row) in page {
             if self.json {
                 write_json(&mut stdout, &row)?;

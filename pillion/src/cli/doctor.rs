@@ -9,22 +9,23 @@ use serde_json::json;
 
 use super::connectors::{Chosen, ConnectorsFlags};
 use super::process::{self, Kind};
-use super::text::{row, write_columns};
+use super::text::{row, without_library_terms, write_columns};
 
-/// Check database, slot and broker, and print how to mend what is wrong
+/// Check the database, the replication slot and the broker, and show how to fix problems
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion doctor --postgres URL --bootstrap 127.0.0.1:9092
-  pillion doctor --config pillion.toml                 every connector of the file
-  pillion doctor --config pillion.toml --json          for a deployment's gate
+  pillion doctor --postgres URL -b 127.0.0.1:9092
+  pillion doctor --config pillion.toml                 check every connector in the file
+  pillion doctor --config pillion.toml --json          for a deployment pipeline
 
-Nothing is changed, and a connector that runs goes on. The exit code is 1 if a check failed; warnings leave it 0.")]
+Doctor changes nothing and does not disturb a running connector. It checks the database even if
+no broker is running. The exit code is 1 if a check failed; warnings do not change it.")]
 pub(super) struct Arguments {
     #[command(flatten)]
     connectors: ConnectorsFlags,
     /// Print JSON
-    #[arg(long)]
+    #[arg(short = 'J', long)]
     json: bool,
 }
 
@@ -32,15 +33,20 @@ impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
         let chosen = self.connectors.all()?;
         process::run(Kind::Tool, async {
-            let mut examined = Vec::with_capacity(chosen.len());
+            let (mut examined, has_several) = (Vec::with_capacity(chosen.len()), chosen.len() > 1);
             for one in chosen {
-                let findings = checks::examine(&one.config).await;
+                if has_several && !self.json {
+                    let blank = if examined.is_empty() { "" } else { "\n" };
+                    writeln!(std::io::stdout(), "{blank}connector {}", one.name)?;
+                }
+                let findings = match self.json {
+                    true => checks::examine(&one.config).await,
+                    false => checks::examine_with(&one.config, &print).await,
+                };
                 examined.push((one, findings));
             }
-            let mut stdout = std::io::stdout().lock();
-            match self.json {
-                true => writeln!(stdout, "{}", document(&examined))?,
-                false => write_tables(&mut stdout, &examined)?,
+            if self.json {
+                writeln!(std::io::stdout(), "{}", document(&examined))?;
             }
             let failed =
                 examined.iter().flat_map(|(_, findings)| findings).filter(|found| found.verdict == Verdict::Failed);
@@ -65,14 +71,12 @@ fn document(examined: &[(Chosen, Vec<Finding>)]) -> serde_json::Value {
     examined.iter().map(one).collect()
 }
 
-fn write_tables(out: &mut impl Write, examined: &[(Chosen, Vec<Finding>)]) -> Result<()> {
-    for (number, (chosen, findings)) in examined.iter().enumerate() {
-        if examined.len() > 1 {
-            let blank = if number > 0 { "\n" } else { "" };
-            writeln!(out, "{blank}connector {}", chosen.name)?;
-        }
-        let line = |found: &Finding| row([&found.verdict.to_string(), found.check.name(), &found.message]);
-        write_columns(out, &findings.iter().map(line).collect::<Vec<_>>())?;
-    }
-    Ok(())
+/// Prints one finding. The columns have fixed widths, because the later rows are not known yet.
+fn print(found: &Finding) {
+    let (verdict, check) = (format!("{:7}", found.verdict.to_string()), format!("{:12}", found.check.name()));
+    // The exit code still reports the result if nobody reads the output.
+    let _ = write_columns(
+        &mut std::io::stdout().lock(),
+        &[row([&verdict, &check, &without_library_terms(&found.message)])],
+    );
 }

@@ -1,37 +1,42 @@
-//! Spans of time as a person writes them: `7d`, `12h`, `30m`, `45s`.
+//! Durations on the command line: `7d`, `1h30m`, `500ms`, `2 hours`, or ISO 8601 such as `PT2H`.
 
 use std::time::Duration;
 
-/// Seconds of each unit, the longest first.
-const UNITS: [(char, u64); 5] = [('w', 604_800), ('d', 86_400), ('h', 3_600), ('m', 60), ('s', 1)];
-/// Ten years: longer is a slip.
-const LONGEST: Duration = Duration::from_secs(315_360_000);
+use jiff::{Span, SpanRelativeTo, SpanRound, Unit};
 
-/// Reads a whole number and its unit.
+/// Ten years. A longer duration is a typing error.
+const LONGEST: Duration = Duration::from_secs(315_360_000);
+const TIMEOUT_MAX: Duration = Duration::from_secs(3_600);
+
+/// Parses a duration. A day has 24 hours; months and years are refused, because their length varies.
 pub(super) fn parse(text: &str) -> Result<Duration, String> {
-    let wrong = || "expected a number and w, d, h, m or s, such as 7d".to_owned();
-    let unit = text.chars().last().ok_or_else(wrong)?;
-    let (_, seconds) = UNITS.into_iter().find(|(name, _)| *name == unit).ok_or_else(wrong)?;
-    let count: u64 = text[..text.len() - 1].parse().map_err(|_| wrong())?;
-    let span = count.checked_mul(seconds).map(Duration::from_secs).filter(|span| *span <= LONGEST);
-    span.ok_or_else(|| "expected ten years at most".to_owned())
+    // `12:00:00` could also be a time of day.
+    let span = text.trim().parse::<Span>().ok().filter(|_| !text.contains(':'));
+    let signed = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()).ok());
+    match signed.and_then(|signed| Duration::try_from(signed).ok()) {
+        Some(duration) if duration <= LONGEST => Ok(duration),
+        Some(_) => Err("expected at most ten years".to_owned()),
+        None => Err("expected a duration with a unit (ms, s, m, h, d or w), such as 30s, 1h30m or 7d".to_owned()),
+    }
 }
 
-/// One or two units of it, such as `1h 5m`.
-pub(super) fn text(span: Duration) -> String {
-    let mut rest = span.as_secs();
-    if rest == 0 {
-        return if span.is_zero() { "0s".to_owned() } else { "under 1s".to_owned() };
+/// Parses a timeout: a duration, or a number of seconds.
+pub(super) fn timeout(text: &str) -> Result<Duration, String> {
+    let timeout = text.parse().map(Duration::from_secs).or_else(|_| parse(text))?;
+    let is_valid = (Duration::from_millis(1)..=TIMEOUT_MAX).contains(&timeout);
+    if is_valid { Ok(timeout) } else { Err("expected a timeout between 1ms and 1h".to_owned()) }
+}
+
+/// The two largest units of a duration, such as `1h 5m`.
+pub(super) fn text(duration: Duration) -> String {
+    if duration.as_secs() == 0 {
+        return if duration.is_zero() { "0s".to_owned() } else { "under 1s".to_owned() };
     }
-    let mut parts = Vec::new();
-    for (unit, seconds) in UNITS {
-        let count = rest / seconds;
-        rest %= seconds;
-        if count > 0 && parts.len() < 2 {
-            parts.push(format!("{count}{unit}"));
-        }
+    let seconds = Span::try_from(Duration::from_secs(duration.as_secs()));
+    match seconds.and_then(|seconds| seconds.round(SpanRound::new().largest(Unit::Week).days_are_24_hours())) {
+        Ok(span) => format!("{span:#}").split(' ').take(2).collect::<Vec<_>>().join(" "),
+        Err(_) => format!("{}s", duration.as_secs()),
     }
-    parts.join(" ")
 }
 
 #[cfg(test)]
@@ -39,16 +44,38 @@ mod tests {
     use super::*;
 
     #[test]
-    fn spans_are_read_and_written_with_their_units() {
-        for (written, seconds) in [("7d", 604_800), ("0s", 0), ("90m", 5_400), ("2w", 1_209_600)] {
-            assert_eq!(parse(written), Ok(Duration::from_secs(seconds)));
+    fn durations_are_parsed_and_printed_with_their_units() {
+        for (written, seconds) in [
+            ("7d", 604_800),
+            ("0s", 0),
+            ("90m", 5_400),
+            ("2w", 1_209_600),
+            ("+05s", 5),
+            ("315360000s", 315_360_000),
+            ("1h30m", 5_400),
+            ("1h 30m", 5_400),
+            ("1.5h", 5_400),
+            ("2 days", 172_800),
+            ("2000ms", 2),
+            ("PT2H", 7_200),
+            ("P1D", 86_400),
+        ] {
+            assert_eq!(parse(written), Ok(Duration::from_secs(seconds)), "{written}");
         }
-        for wrong in ["", "7", "d", "-1d", "1y", "1.5h", "99999999w", "é"] {
+        for wrong in ["", "7", "d", "-1d", "1d ago", "1y", "1mo", "1M", "12:00:00", "99999999w", "600w", "é"] {
             assert!(parse(wrong).is_err(), "{wrong}");
         }
         for (seconds, expected) in [(0, "0s"), (5_400, "1h 30m"), (604_805, "1w 5s"), (90_061, "1d 1h")] {
             assert_eq!(text(Duration::from_secs(seconds)), expected);
         }
         assert_eq!(text(Duration::from_millis(5)), "under 1s");
+    }
+
+    #[test]
+    fn a_timeout_without_a_unit_is_in_seconds() {
+        for (written, milliseconds) in [("10", 10_000), ("3600", 3_600_000), ("5s", 5_000), ("250ms", 250)] {
+            assert_eq!(timeout(written), Ok(Duration::from_millis(milliseconds)));
+        }
+        assert!(["0", "3601", "2h", "soon"].iter().all(|wrong| timeout(wrong).is_err()));
     }
 }

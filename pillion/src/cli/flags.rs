@@ -1,23 +1,21 @@
 //! Flags that several commands share, and how they become configuration.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
 use clap::Args;
-use pillion_client::{Client, ClientConfig};
 
-use super::security::SecurityFlags;
+use super::cluster::BOOTSTRAP_ALIASES;
 use crate::config::{self, Configuration, Layers, Parts};
 
 /// Where settings come from.
 #[derive(Debug, Args, Default)]
 pub(super) struct ConfigurationFlags {
-    /// Read settings from a TOML file, Kafka's server.properties or a Debezium connector's file; the environment
-    /// (PILLION_*) and flags take precedence
+    /// Read settings from a TOML file, a Kafka server.properties or a Debezium connector file. PILLION_* variables and
+    /// flags override it
     #[arg(long, value_name = "FILE", env = "PILLION_CONFIG", global = false)]
     pub(super) config: Option<PathBuf>,
-    /// Set any key, as Kafka and Debezium name them (`pillion config` lists them); may be repeated
+    /// Override one setting (`pillion config keys` lists them); can be repeated
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub(super) set: Vec<String>,
 }
@@ -50,14 +48,14 @@ impl ConfigurationFlags {
 /// The broker's flags.
 #[derive(Debug, Args, Default)]
 pub(super) struct BrokerFlags {
-    /// Keep logs and topics in this directory [default: ./pillion-data]
+    /// Directory for the broker's data [default: ./pillion-data]
     #[arg(long, value_name = "DIR")]
     pub(super) data_dir: Option<PathBuf>,
-    /// Listen here; port 0 picks a free one. The bound address is the first line on standard output
+    /// Address to listen on; port 0 picks a free port. The bound address is the first line on standard output
     /// [default: 127.0.0.1:9092]
-    #[arg(long, value_name = "HOST:PORT")]
+    #[arg(long, value_name = "HOST[:PORT]")]
     pub(super) listen: Option<String>,
-    /// One more listener, with the address its clients are told to connect to; may be repeated
+    /// Additional listener, with the address that it advertises to clients; can be repeated
     #[arg(long = "listener", value_name = "NAME://HOST:PORT[=ADVERTISED]")]
     pub(super) listeners: Vec<String>,
 }
@@ -67,7 +65,8 @@ impl BrokerFlags {
         if let Some(directory) = &self.data_dir {
             layers.add_flag("--data-dir", config::LOG_DIRS, directory.to_string_lossy().into_owned());
         }
-        let listeners: Vec<&str> = self.listen.iter().chain(&self.listeners).map(String::as_str).collect();
+        let listen = self.listen.as_deref().map(|address| config::with_port(address, config::KAFKA_PORT));
+        let listeners: Vec<&str> = listen.iter().chain(&self.listeners).map(String::as_str).collect();
         if !listeners.is_empty() {
             let flag = if self.listen.is_some() { "--listen" } else { "--listener" };
             layers.add_flag(flag, config::LISTENERS, listeners.join(","));
@@ -80,16 +79,18 @@ impl BrokerFlags {
 pub(super) struct ConnectorFlags {
     #[command(flatten)]
     pub(super) source: SourceFlags,
-    /// Publish to these brokers; more than one with commas
-    #[arg(long, value_name = "HOST:PORT")]
+    /// Brokers to publish to, separated by commas
+    #[arg(short, long, aliases = BOOTSTRAP_ALIASES, value_name = "HOST[:PORT]")]
     pub(super) bootstrap: Option<String>,
-    /// Make table, publication and slot when they are missing
+    /// Create the outbox table, publication and replication slot if they are missing
     #[arg(long)]
     pub(super) auto_init: bool,
-    /// Take the slot's position for the truth where no progress says more; for one start
+    /// Start from the slot's current position if the stored progress is missing or older. Earlier events are not
+    /// published. Use it once, then remove it
     #[arg(long)]
     pub(super) adopt_slot: bool,
-    /// Go on although the server is another one or behind; for one start
+    /// Continue after a failover or restore that lost commits, or on another database server. Use it once, then
+    /// remove it
     #[arg(long)]
     pub(super) accept_timeline: bool,
 }
@@ -115,10 +116,10 @@ impl ConnectorFlags {
 /// Which database, and what of it.
 #[derive(Debug, Args, Default)]
 pub(super) struct SourceFlags {
-    /// Only this one of the configuration's connectors
+    /// Use only this connector of the configuration
     #[arg(long, value_name = "NAME")]
     pub(super) connector: Option<String>,
-    /// The database of the outbox: postgresql://user:password@host:port/database
+    /// Database with the outbox: postgresql://user:password@host:port/database
     #[arg(long, value_name = "URL")]
     pub(super) postgres: Option<String>,
     /// Replication slot [default: pillion]
@@ -127,7 +128,7 @@ pub(super) struct SourceFlags {
     /// Publication [default: pillion_outbox]
     #[arg(long, value_name = "NAME")]
     pub(super) publication: Option<String>,
-    /// Outbox table; may be repeated [default: public.outbox]
+    /// Outbox table; can be repeated [default: public.outbox]
     #[arg(long = "table", value_name = "[SCHEMA.]TABLE")]
     pub(super) tables: Vec<String>,
 }
@@ -150,45 +151,5 @@ impl SourceFlags {
         if !self.tables.is_empty() {
             layers.add_flag("--table", config::TABLE_INCLUDE_LIST, self.tables.join(","));
         }
-    }
-}
-
-/// Which cluster a tool talks to: pillion's broker or any Apache Kafka.
-#[derive(Debug, Args)]
-pub(super) struct ClusterFlags {
-    /// Brokers to ask; more than one with commas
-    #[arg(
-        short,
-        long,
-        alias = "bootstrap-server",
-        value_name = "HOST:PORT",
-        env = "PILLION_BOOTSTRAP",
-        default_value = "127.0.0.1:9092"
-    )]
-    pub(super) bootstrap: String,
-    /// Give up on a request after so many seconds
-    #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = clap::value_parser!(u64).range(1..=3600))]
-    pub(super) timeout: u64,
-    #[command(flatten)]
-    security: SecurityFlags,
-}
-
-impl ClusterFlags {
-    /// Bound of one request.
-    pub(super) fn timeout(&self) -> Duration {
-        Duration::from_secs(self.timeout)
-    }
-
-    /// Connects.
-    pub(super) async fn connect(&self) -> Result<Client> {
-        ensure!(!self.bootstrap.contains('@'), "--bootstrap: {}", config::CREDENTIALS_IN_ADDRESS);
-        let config = ClientConfig {
-            bootstrap_servers: self.bootstrap.split(',').map(|server| server.trim().to_owned()).collect(),
-            client_id: "pillion".to_owned(),
-            security: self.security.read()?,
-            request_timeout: self.timeout(),
-            ..ClientConfig::default()
-        };
-        Client::connect(config).await.context("no connection to the cluster")
     }
 }

@@ -38,7 +38,7 @@ Examples:
   pillion generate completions zsh > ~/.zfunc/_pillion
   pillion generate completions fish > ~/.config/fish/completions/pillion.fish")]
 struct Completions {
-    /// Which shell
+    /// Shell to write completions for
     shell: Shell,
 }
 
@@ -48,7 +48,7 @@ struct Completions {
 Examples:
   pillion generate man /usr/local/share/man/man1")]
 struct Man {
-    /// Where to; made if it is missing
+    /// Output directory; it is created if it is missing
     directory: PathBuf,
 }
 

@@ -12,7 +12,7 @@ use clap::{Args, Subcommand};
 
 use super::process::{self, Kind};
 
-pub(super) use lag::{GroupLag, lag_of};
+pub(super) use lag::{GROUPS_MAX, GroupLag, lag_counter, lag_of};
 
 /// List, describe, reset and delete consumer groups
 #[derive(Debug, Args)]
@@ -20,7 +20,7 @@ pub(super) use lag::{GroupLag, lag_of};
 Examples:
   pillion group list
   pillion group describe billing                                       members, and lag by partition
-  pillion group reset-offsets billing --topic orders --to start        what it would do
+  pillion group reset-offsets billing --topic orders --to start        preview only
   pillion group reset-offsets billing --topic orders --to start --execute
   pillion group delete billing -b kafka-1:9092")]
 pub(super) struct Arguments {
@@ -30,10 +30,13 @@ pub(super) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    #[command(alias = "ls")]
     List(list::List),
+    #[command(visible_alias = "lag", aliases = ["show", "info"])]
     Describe(describe::Describe),
     ResetOffsets(reset::ResetOffsets),
     DeleteOffsets(delete::DeleteOffsets),
+    #[command(alias = "rm")]
     Delete(delete::Delete),
 }
 

@@ -6,35 +6,37 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 
+use super::cluster::console_address;
+use super::duration;
 use super::process::{self, Kind};
 use crate::http_exchange;
 
-/// Ask a running pillion whether it is ready: exit code 0 if it is, 1 with the reasons if not
+/// Check whether a running pillion is ready; the exit code is 0 if it is, and 1 if not
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion health                                 broker and connectors of this machine's pillion
-  pillion health --part broker                   the broker only
-  pillion health --allow-paused                  ready even if a connector is paused (on.failure=pause)
-  pillion health --json                          the same for programs, with every reason
-  pillion health --console 127.0.0.1:9181        another one, by the address of its console (ui.listen)
+  pillion health                                 check the local broker and connectors
+  pillion health --part broker                   check only the broker
+  pillion health --allow-paused                  accept a paused connector (on.failure=pause)
+  pillion health --json                          print every reason as JSON
+  pillion health --console 127.0.0.1:9181        check another process, by its ui.listen address
 
-Meant for containers (HEALTHCHECK CMD [\"pillion\", \"health\"]); whoever can make HTTP requests
-asks http://127.0.0.1:9180/readyz.")]
+Use it as a container's health check: HEALTHCHECK CMD [\"pillion\", \"health\"]. HTTP probes can
+request http://127.0.0.1:9180/readyz instead.")]
 pub(super) struct Arguments {
-    /// The console's address, as ui.listen or ui.metrics.listen has it
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9180")]
+    /// Address of the web console (ui.listen or ui.metrics.listen)
+    #[arg(long, value_name = "HOST[:PORT]", default_value = "127.0.0.1:9180", value_parser = console_address)]
     console: String,
-    /// Ask of one part only
+    /// Check only this part
     #[arg(long, value_name = "PART", value_parser = ["broker", "connectors", "outbox"])]
     part: Option<String>,
     /// Count a paused connector as ready if its replication slot keeps the events
     #[arg(long)]
     allow_paused: bool,
-    /// Give up after so many seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=60))]
-    timeout: u64,
-    /// Print JSON: what /readyz says
+    /// Timeout of the request; a plain number is in seconds
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration::timeout)]
+    timeout: Duration,
+    /// Print the JSON response of /readyz
     #[arg(short = 'J', long)]
     json: bool,
 }
@@ -48,8 +50,13 @@ impl Arguments {
                 (None, true) => "/readyz?allow=paused".to_owned(),
                 (None, false) => "/readyz".to_owned(),
             };
-            let asked = http_exchange::get(&self.console, &path, Duration::from_secs(self.timeout)).await;
-            let answer = asked.with_context(|| format!("no console answers on {}", self.console))?;
+            let asked = http_exchange::get(&self.console, &path, self.timeout).await;
+            let answer = asked.with_context(|| {
+                format!(
+                    "no pillion console responds at {}; check that pillion is running, or use --console",
+                    self.console
+                )
+            })?;
             if self.json && matches!(answer.status, 200 | 503) {
                 writeln!(std::io::stdout(), "{}", answer.body.trim())?;
             }
@@ -57,7 +64,7 @@ impl Arguments {
                 200 if self.json => Ok(()),
                 200 => Ok(writeln!(std::io::stdout(), "ready")?),
                 503 => bail!("not ready: {}", answer.body.trim()),
-                other => bail!("{} answers {path} with {other}: is it a pillion's console?", self.console),
+                other => bail!("{} returned HTTP {other} for {path}; check that it is pillion's console", self.console),
             }
         })
     }

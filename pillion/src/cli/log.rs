@@ -12,16 +12,16 @@ use clap::{Args, Subcommand};
 use pillion_broker::inspect::{self, DumpOptions, Item, Severity};
 use serde::Serialize;
 
-/// Look into a data directory's files, of pillion or Kafka
+/// Inspect the files in a data directory of pillion or Kafka
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion log verify pillion-data                         is everything as it should be?
-  pillion log dump pillion-data/orders-0 --records        batches, records, indexes of a partition
+  pillion log verify pillion-data                         check for corruption
+  pillion log dump pillion-data/orders-0 --records        print a partition's batches and records
   pillion log dump 00000000000000000000.timeindex
   pillion log dump pillion-data/orders-0 --offsets 40..50 --records --json
 
-Both only read, also while a broker runs; they end with 1 when something is wrong.")]
+Both commands only read, and work while a broker is running. They exit with 1 at a problem.")]
 pub(super) struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -33,7 +33,7 @@ enum Command {
     Verify(Verify),
 }
 
-/// Print what files hold: batches and records, indexes, snapshots, checkpoints
+/// Print the contents of segments, indexes, snapshots and checkpoints
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -41,21 +41,21 @@ Examples:
   pillion log dump pillion-data/orders-0 --offsets 40..50 --records --json
   pillion log dump 00000000000000000000.timeindex")]
 struct Dump {
-    /// Files, or directories with all files in them
+    /// Files or directories
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<PathBuf>,
     /// Print the records in each batch too
     #[arg(short, long)]
     records: bool,
-    /// Only these offsets: the first, and the one behind the last; either may be left out
+    /// Print only the offsets from FROM up to, but not including, TO; either can be omitted
     #[arg(short, long, value_name = "FROM..TO", default_value = "..", hide_default_value = true)]
     offsets: Offsets,
-    /// Print one JSON object a line
+    /// Print one JSON object per line
     #[arg(short = 'J', long)]
     json: bool,
 }
 
-/// Check files against their formats and each other, and say what to do about what is wrong
+/// Check files for corruption and inconsistencies, and show how to fix them
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -63,13 +63,13 @@ Examples:
   pillion log verify pillion-data/orders-0 --notes
   pillion log verify /var/lib/kafka/data --json")]
 struct Verify {
-    /// Data directories, partitions' directories, or files
+    /// Data directories, partition directories, or files
     #[arg(required = true, value_name = "PATH")]
     paths: Vec<PathBuf>,
-    /// Print notes too: what is worth knowing and not wrong
+    /// Also print notes, which are not problems
     #[arg(short, long)]
     notes: bool,
-    /// Print one JSON object a line: findings, notes among them, then a summary of each path
+    /// Print one JSON object per line: the findings and notes, then a summary of each path
     #[arg(short = 'J', long)]
     json: bool,
 }
@@ -89,7 +89,11 @@ impl FromStr for Offsets {
             text => text.parse::<i64>().map_err(|_| EXPECTED.to_owned()),
         };
         let range = number(from, i64::MIN)?..number(to, i64::MAX)?;
-        if range.is_empty() { Err("there is no offset in it".to_owned()) } else { Ok(Self(range)) }
+        if range.is_empty() {
+            Err("the range is empty; TO must be greater than FROM".to_owned())
+        } else {
+            Ok(Self(range))
+        }
     }
 }
 
@@ -119,7 +123,7 @@ impl Dump {
             wrong += inspect::dump(path, &options, &mut |file, item| self.write(&mut out, file, &item))?;
         }
         out.flush()?;
-        if wrong > 0 { bail!("{} in these files", count(wrong, "thing is wrong", "things are wrong")) } else { Ok(()) }
+        if wrong > 0 { bail!("found {} in these files", count(wrong, "problem", "problems")) } else { Ok(()) }
     }
 
     fn write(&self, out: &mut impl Write, file: &Path, item: &Item) -> Result<()> {
@@ -165,7 +169,7 @@ impl Verify {
                 let mut shown = report.findings.iter().filter(|finding| self.notes || finding.is_wrong());
                 shown.try_for_each(|finding| text::write_finding(&mut out, &finding.file, finding))?;
                 let path = text::path(path);
-                let verdict = if report.is_sound() { "sound" } else { "not sound" };
+                let verdict = if report.is_sound() { "valid" } else { "corrupt" };
                 let of = |severity| report.findings.iter().filter(|one| one.severity == severity).count() as u64;
                 writeln!(
                     out,
@@ -182,7 +186,7 @@ impl Verify {
             }
         }
         out.flush()?;
-        if wrong > 0 { bail!("{}", count(wrong, "thing is wrong", "things are wrong")) } else { Ok(()) }
+        if wrong > 0 { bail!("found {}", count(wrong, "problem", "problems")) } else { Ok(()) }
     }
 }
 

@@ -9,14 +9,14 @@ mod status;
 use anyhow::Result;
 use clap::{Args, Subcommand};
 
-/// Prepare a database for the connector, and look after it
+/// Set up, monitor and maintain an outbox in PostgreSQL
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion outbox init                                  the SQL, to look at or to run by hand
-  pillion outbox init --postgres URL --apply           makes what is missing
+  pillion outbox init                                  print the setup SQL
+  pillion outbox init --postgres URL --apply           create what is missing
   pillion outbox status --config pillion.toml --json
-  pillion outbox audit --config pillion.toml           checks that every event was delivered once
+  pillion outbox audit --config pillion.toml           check that every event was delivered once
   pillion outbox prune --older-than 7d --config pillion.toml
   pillion outbox republish --from 0/1926F58 --config pillion.toml")]
 pub(super) struct Arguments {

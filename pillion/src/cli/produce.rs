@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 use self::input::{Chunk, Input, Position, Reader};
 use self::line::{Form, Template};
 use self::pace::Pace;
-use super::flags::ClusterFlags;
+use super::cluster::ClusterFlags;
 use super::process::{self, Kind};
 use super::text::escaped;
 
@@ -46,24 +46,24 @@ Examples:
   pillion consume orders -e --json | pillion produce copy --json
   pillion produce orders --lines-from orders.jsonl --rate 100
 
-Ends when its input does, after every record is acknowledged. At a bad line it stops, waits for
-the lines before it, and reports the line's number and how many records were delivered.")]
+The command exits at the end of its input, once every record is acknowledged. At an invalid line
+it stops, and reports the line number and how many records were delivered.")]
 pub(super) struct Arguments {
     /// Topic to send to
     topic: String,
-    /// Send each of these files as one record, in place of standard input
+    /// Send each of these files as one record, instead of reading standard input
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Read lines from this file rather than standard input
     #[arg(short = 'l', long, value_name = "FILE", conflicts_with = "files")]
     lines_from: Option<PathBuf>,
-    /// Split each line at the first of these: what is before is the key. \t is a tab, \xNN a byte; blank lines are skipped
+    /// Split each line into key and value at the first separator. \t is a tab and \xNN a byte. Blank lines are skipped
     #[arg(short = 'K', long, value_name = "TEXT")]
     key_separator: Option<String>,
     /// Key of every record
     #[arg(short, long, conflicts_with = "key_separator")]
     key: Option<String>,
-    /// Header of every record; may be repeated. Without = its value is null
+    /// Header of every record; can be repeated. Without = its value is null
     #[arg(short = 'H', long = "header", value_name = "NAME[=VALUE]", value_parser = header)]
     headers: Vec<Header>,
     /// Send to this partition rather than by key
@@ -79,14 +79,14 @@ pub(super) struct Arguments {
     /// Send the bytes between line feeds as they are, with carriage returns and byte order marks, in any encoding
     #[arg(long, conflicts_with = "json")]
     raw: bool,
-    /// Send so many records a second at most
-    #[arg(long, value_name = "PER SECOND", value_parser = clap::value_parser!(u32).range(1..))]
+    /// Maximum number of records per second
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(1..))]
     rate: Option<u32>,
-    /// Compress batches
+    /// Compression codec
     #[arg(short = 'z', long, value_enum, default_value = "none")]
     compression: Codec,
-    /// What counts as delivered: synced to disk by all replicas in sync, written by the leader, or sent
-    #[arg(long, value_enum, default_value = "all")]
+    /// Required acknowledgement: from all in-sync replicas, from the leader (1), or none (0)
+    #[arg(long, value_enum, default_value = "all", allow_negative_numbers = true)]
     acks: AcksFlag,
     #[command(flatten)]
     cluster: ClusterFlags,
@@ -103,6 +103,7 @@ pub(super) enum Codec {
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub(super) enum AcksFlag {
+    #[value(alias = "-1")]
     All,
     #[value(name = "1", alias = "leader")]
     Leader,
@@ -140,7 +141,7 @@ impl Arguments {
         let failed = CancellationToken::new();
         let awaited = tokio::spawn(await_all(sent, failed.clone()));
         send_all(&producer, chunks, self.rate.map(Pace::new), sent_in, &failed).await;
-        let outcome = awaited.await.context("waiting for deliveries broke off")?;
+        let outcome = awaited.await.context("the task that waits for acknowledgements crashed")?;
         client.shutdown().await;
         outcome
     }

@@ -16,9 +16,9 @@ Examples:
   pillion run --config pillion.toml --data-dir /var/lib/pillion --listen 0.0.0.0:9092
   pillion run --postgres URL --listener DOCKER://0.0.0.0:9094=pillion:9094
 
-The first line on standard output is the address the broker is bound to, printed once it
-answers. Ctrl-C and SIGTERM stop the connector, then the broker. What the connector needs in
-the database: `pillion outbox init --help`. Listeners: `pillion broker --help`.
+Once the broker is ready, its address is the first line on standard output. Ctrl-C and SIGTERM
+stop the connector, then the broker. See `pillion outbox init --help` for the database setup, and
+`pillion broker --help` for listeners.
 
 A connector's fatal error ends the process. With --set on.failure=pause the connector is retried
 instead, and the broker and the other connectors keep running.")]

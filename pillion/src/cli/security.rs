@@ -1,4 +1,4 @@
-//! How the tools reach a cluster that wants TLS or a password: Kafka's keys, from a file, the environment and flags.
+//! TLS and SASL settings of a command: Kafka's keys, from a profile, a file, the environment and flags.
 
 use std::path::PathBuf;
 
@@ -6,31 +6,44 @@ use anyhow::{Result, anyhow, bail};
 use clap::Args;
 use pillion_client::SecurityConfig;
 
+use super::cluster::HEADING;
+use super::profile::store::Profile;
 use crate::config::redaction::{self, Secrets};
-use crate::config::{environment_name, normalized, read_properties};
+use crate::config::{BOOTSTRAP_SERVERS, environment_name, normalized, read_properties};
 
-/// TLS and SASL, under the names that Kafka's own tools have for these flags.
+/// TLS and SASL, with the flag names of Kafka's own tools.
 #[derive(Debug, Args)]
 pub(super) struct SecurityFlags {
-    /// Read TLS and SASL settings from a properties file, as Kafka's tools take it: security.protocol, sasl.mechanism,
-    /// sasl.username, sasl.password, ssl.ca.location and the like
-    #[arg(long, value_name = "FILE", env = "PILLION_COMMAND_CONFIG")]
+    /// Read TLS and SASL settings from a Kafka client properties file (security.protocol, sasl.mechanism,
+    /// sasl.username, sasl.password, ssl.ca.location and others)
+    #[arg(
+        long,
+        aliases = ["consumer.config", "producer.config"],
+        short_alias = 'F',
+        value_name = "FILE",
+        env = "PILLION_COMMAND_CONFIG",
+        help_heading = HEADING
+    )]
     command_config: Option<PathBuf>,
-    /// Set one of these keys; may be repeated. A password is better off in the file, or in PILLION_SASL_PASSWORD
-    #[arg(short = 'X', long = "command-property", value_name = "KEY=VALUE")]
+    /// Set one TLS or SASL setting; can be repeated. Other users can see a command line, so put a password in the file
+    /// or in PILLION_SASL_PASSWORD
+    #[arg(
+        short = 'X',
+        long = "command-property",
+        aliases = ["consumer-property", "producer-property"],
+        value_name = "KEY=VALUE",
+        help_heading = HEADING
+    )]
     command_properties: Vec<String>,
 }
 
 impl SecurityFlags {
-    /// Puts file, environment and flags on top of each other.
-    pub(super) fn read(&self) -> Result<SecurityConfig> {
-        let mut security = SecurityConfig::default();
-        if let Some(path) = &self.command_config {
-            let properties = read_properties(path).map_err(anyhow::Error::msg)?;
-            // Other keys are for other clients: the file may be shared with them.
-            for (key, value) in properties.iter().filter(|(key, _)| SecurityConfig::KEYS.contains(&key.as_str())) {
-                set(&mut security, key, value, &path.to_string_lossy())?;
-            }
+    /// Combines profile, file, environment and flags. Each takes precedence over those before it.
+    pub(super) fn read(&self, profile: Option<&Profile>) -> Result<SecurityConfig> {
+        let mut security = profile.map(Profile::security).transpose()?.unwrap_or_default();
+        let origin = self.command_config.as_deref().map(|path| path.to_string_lossy()).unwrap_or_default();
+        for (key, value) in self.file_settings()?.iter().filter(|(key, _)| key != BOOTSTRAP_SERVERS) {
+            set(&mut security, key, value, &origin)?;
         }
         for key in SecurityConfig::KEYS {
             let name = environment_name(key);
@@ -42,30 +55,56 @@ impl SecurityFlags {
                 set(&mut security, key, value, &name)?;
             }
         }
-        for property in &self.command_properties {
+        for (key, value) in self.flag_settings()? {
+            set(&mut security, &key, &value, "-X")?;
+        }
+        validate(&security)?;
+        Ok(security)
+    }
+
+    /// The file's security settings and its address. Other keys are ignored, because other clients may share the file.
+    pub(super) fn file_settings(&self) -> Result<Vec<(String, String)>> {
+        let Some(path) = &self.command_config else { return Ok(Vec::new()) };
+        let mut properties = read_properties(path).map_err(anyhow::Error::msg)?;
+        properties.retain(|(key, _)| key == BOOTSTRAP_SERVERS || SecurityConfig::KEYS.contains(&key.as_str()));
+        Ok(properties)
+    }
+
+    /// The settings of `-X`.
+    pub(super) fn flag_settings(&self) -> Result<Vec<(String, String)>> {
+        let parse = |property: &String| {
             let Some((key, value)) = property.split_once('=') else { bail!("-X: expected KEY=VALUE") };
             let (key, value) = (key.trim(), value.trim());
-            if !SecurityConfig::KEYS.contains(&key) {
-                let key = if redaction::is_printable_key(key, !value.is_empty()) { key } else { "the key" };
-                bail!("-X: {key} is not a TLS or SASL setting; `pillion config keys` lists them");
-            }
-            set(&mut security, key, value, "-X")?;
-        }
-        if let Err(errors) = security.validate() {
-            let problems: Vec<String> = errors.iter().map(ToString::to_string).collect();
-            bail!("{}", problems.join("; "));
-        }
-        Ok(security)
+            let fix = match key {
+                _ if SecurityConfig::KEYS.contains(&key) => return Ok((key.to_owned(), value.to_owned())),
+                "brokers" | BOOTSTRAP_SERVERS | "metadata.broker.list" => "use -b HOST:PORT",
+                "user" => "use -X sasl.username=NAME",
+                "pass" => "use -X sasl.password=PASSWORD",
+                "tls.enabled" => "use -X security.protocol=SSL, or SASL_SSL with a password",
+                "isolation.level" => "use `pillion consume --read-committed`",
+                _ => {
+                    let key = if redaction::is_printable_key(key, !value.is_empty()) { key } else { "the key" };
+                    bail!("-X: {key} is not a TLS or SASL setting; `pillion config keys` lists them");
+                }
+            };
+            bail!("-X: {key} is not a TLS or SASL setting; {fix}")
+        };
+        self.command_properties.iter().map(parse).collect()
     }
 }
 
 /// Sets one key. The error names `origin`, and has no secret in it.
-fn set(security: &mut SecurityConfig, key: &str, value: &str, origin: &str) -> Result<()> {
+pub(super) fn set(security: &mut SecurityConfig, key: &str, value: &str, origin: &str) -> Result<()> {
     let outcome = match normalized(key, value.to_owned()) {
         Ok(value) => security.set(key, &value).map_err(|error| error.to_string()),
         Err(reason) => Err(format!("{key}: {reason}")),
     };
     outcome.map_err(|reason| anyhow!(Secrets::of([value]).message(&format!("{origin}: {reason}"))))
+}
+
+/// Checks that the settings are complete and consistent.
+pub(super) fn validate(security: &SecurityConfig) -> Result<()> {
+    security.validate().map_err(|errors| anyhow!(errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ")))
 }
 
 #[cfg(test)]

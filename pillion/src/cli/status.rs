@@ -20,44 +20,47 @@ use std::time::Duration;
 use anyhow::Result;
 use clap::Args;
 use pillion_cdc::ConnectorConfig;
-use pillion_client::Client;
+use pillion_client::{Client, SecurityConfig};
 use tokio_util::sync::CancellationToken;
 
 use self::look::Look;
 use self::rates::Rates;
+use super::cluster::{Cluster, ClusterFlags, console_address};
 use super::duration;
-use super::flags::{ClusterFlags, ConfigurationFlags, SourceFlags};
+use super::flags::{ConfigurationFlags, SourceFlags};
 use super::process::{self, Kind};
 use crate::config::{self, Parts};
 use crate::signals;
 
-/// Show brokers, topics, groups, connectors and disk on one screen
+/// Show an overview of brokers, disks, topics, groups and connectors
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion status                                   the broker on this machine
+  pillion status                                   the local broker
   pillion status --watch
-  pillion status --postgres URL                    with the outbox of a database
+  pillion status --postgres URL                    include a database's outbox
   pillion status --config pillion.toml --json
   pillion status -b kafka-1:9092 --all
 
-Rates are those of a second. Uptime, memory and last errors are shown where the console of the
-same broker answers (ui.listen). The exit code is 0 whatever is seen: `pillion doctor` judges.")]
+OFFSETS is the end offset minus the start offset, so it includes transaction markers. LAG is 0
+when a group has read every record, and otherwise a difference of offsets. Uptime, memory and
+recent errors are shown if the broker's web console responds. Problems do not change the exit
+code; use `pillion doctor` or `pillion health` for that.")]
 pub(super) struct Arguments {
-    /// Show it again and again, until stopped
+    /// Refresh until stopped
     #[arg(short, long)]
     watch: bool,
-    /// With --watch, so often
-    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = duration::parse)]
+    /// Refresh interval of --watch
+    #[arg(long, alias = "interval", value_name = "DURATION", default_value = "2s", value_parser = duration::parse)]
     every: Duration,
-    /// Show every topic and group, not only the busiest
+    /// Show all topics and groups, not only the busiest, and the connector's progress topics
     #[arg(long)]
     all: bool,
-    /// Print JSON; with --watch, an object a line
+    /// Print JSON; with --watch, one object per line
     #[arg(short = 'J', long)]
     json: bool,
-    /// Where the broker's console answers
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9180")]
+    /// Address of the broker's web console (ui.listen)
+    #[arg(long, value_name = "HOST[:PORT]", default_value = "127.0.0.1:9180", value_parser = console_address)]
     console: String,
     #[command(flatten)]
     cluster: ClusterFlags,
@@ -72,10 +75,12 @@ const FIRST_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
-        let connectors = self.connectors()?;
+        let mut cluster = self.cluster.resolve()?;
+        cluster.retries |= self.watch;
+        let connectors = self.connectors(&cluster)?;
         process::run(Kind::Tool, async {
             let stop = signals::stop_on_signal()?;
-            let client = self.cluster.connect().await?;
+            let client = cluster.connect().await?;
             let shown = self.show(&client, &connectors, &stop).await;
             client.shutdown().await;
             shown
@@ -127,7 +132,7 @@ impl Arguments {
     }
 
     /// The connectors that flags or a file name, by name; none where no database is named.
-    fn connectors(&self) -> Result<Vec<(String, ConnectorConfig)>> {
+    fn connectors(&self, cluster: &Cluster) -> Result<Vec<(String, ConnectorConfig)>> {
         if self.source.postgres.is_none() && self.configuration.config.is_none() && self.configuration.set.is_empty() {
             return Ok(Vec::new());
         }
@@ -136,13 +141,20 @@ impl Arguments {
             layers.add_default(config::POSTGRES_URL, config::NO_DATABASE);
             self.source.add_to(layers);
             if !layers.has(config::BOOTSTRAP_SERVERS) {
-                layers.add_flag("--bootstrap", config::BOOTSTRAP_SERVERS, self.cluster.bootstrap.clone());
+                layers.add_flag("--bootstrap", config::BOOTSTRAP_SERVERS, cluster.config.bootstrap_servers.join(","));
             }
         })?;
         let nowhere: Option<pillion_cdc::PostgresUrl> = config::NO_DATABASE.parse().ok();
         let plain = configuration.connector.map(|config| ("default".to_owned(), config));
         let named = configuration.named_connectors.into_iter().map(|named| (named.name, named.config));
-        let all = plain.into_iter().chain(named);
+        let all = plain.into_iter().chain(named).map(|(name, mut config)| {
+            if config.bootstrap_servers == cluster.config.bootstrap_servers
+                && config.security == SecurityConfig::default()
+            {
+                config.security = cluster.config.security.clone();
+            }
+            (name, config)
+        });
         Ok(all
             .filter(|(_, config)| Some(config.postgres.to_string()) != nowhere.as_ref().map(ToString::to_string))
             .collect())

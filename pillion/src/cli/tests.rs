@@ -214,6 +214,26 @@ fn every_command_in_the_documents_is_one() {
 }
 
 #[test]
+fn every_json_and_bootstrap_flag_has_its_short_form() {
+    for (name, command) in commands("", &CommandLine::whole()) {
+        for (id, short) in [("json", 'J'), ("bootstrap", 'b')] {
+            let flag = command.get_arguments().find(|argument| argument.get_id() == id);
+            assert!(flag.is_none_or(|flag| flag.get_short() == Some(short)), "pillion {name} lacks -{short}");
+        }
+    }
+}
+
+#[test]
+fn an_error_has_its_cause_before_its_fix() {
+    let cause = std::io::Error::from(rustix::io::Errno::ADDRINUSE);
+    let error = anyhow::Error::new(cause).context("cannot listen on h:1; choose another address");
+    assert_eq!(
+        failure_message(&error),
+        "pillion: cannot listen on h:1: Address already in use; choose another address"
+    );
+}
+
+#[test]
 fn what_prints_something_prints_json_too() {
     fn check(command: &clap::Command, path: &str, without: &mut Vec<String>) {
         let subcommands: Vec<_> = command.get_subcommands().filter(|one| one.get_name() != "help").collect();

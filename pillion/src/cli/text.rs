@@ -10,7 +10,7 @@ use std::io::{self, IsTerminal, Write};
 use columns::Layout;
 pub(super) use escape::{escaped, write_escaped, write_json};
 pub(super) use table::Table;
-pub(super) use time::{instant, milliseconds};
+pub(super) use time::{ago, instant, time_or_age};
 
 /// Writes rows without a heading, each column as wide as its widest cell; prose is wrapped on a narrow terminal.
 pub(crate) fn write_columns(out: &mut impl Write, rows: &[Vec<String>]) -> io::Result<()> {
@@ -21,6 +21,35 @@ pub(crate) fn write_columns(out: &mut impl Write, rows: &[Vec<String>]) -> io::R
 /// As [`escaped`], for a message that may have several lines.
 pub(crate) fn escaped_lines(text: &str) -> String {
     text.split('\n').map(escaped).collect::<Vec<_>>().join("\n")
+}
+
+/// Removes what libraries add to a message for programmers: error numbers, and ranges in Rust's syntax.
+pub(super) fn without_library_terms(message: &str) -> String {
+    let mut message =
+        message.replace("db error: ", "").replace("invalid digit found in string", "expected a whole number");
+    while let Some((before, rest)) = message.split_once(" (os error ")
+        && let Some((_, after)) = rest.split_once(')')
+    {
+        message = format!("{before}{after}");
+    }
+    if let Some((before, rest)) = message.split_once(" is not in ")
+        && let Some((least, rest)) = rest.split_once("..")
+        && least.parse::<i64>().is_ok()
+    {
+        message = format!("{before} is not between {least} and {}", rest.trim_start_matches('='));
+    }
+    message
+}
+
+/// Whether tables hide a topic by default: the broker's own topics, and the connector's progress topics.
+pub(super) fn is_hidden_topic(name: &str, is_internal: bool) -> bool {
+    is_internal || name.starts_with("__")
+}
+
+/// A number with its noun, such as `1 topic` or `2 topics`.
+pub(super) fn counted<N: std::fmt::Display>(number: N, noun: &str) -> String {
+    let number = number.to_string();
+    format!("{number} {noun}{}", if number == "1" { "" } else { "s" })
 }
 
 /// A row of cells.

@@ -9,10 +9,10 @@ use clap::{Args, Subcommand};
 use pillion_client::{ErrorCode, NewTopic, TopicOutcome};
 use serde_json::json;
 
-use super::flags::ClusterFlags;
+use super::cluster::ClusterFlags;
 use super::process::{self, Kind};
 use super::report::Report;
-use super::text::{Table, write_json};
+use super::text::{Table, is_hidden_topic, write_json};
 
 /// Create, list, describe, alter and delete topics
 #[derive(Debug, Args)]
@@ -31,13 +31,18 @@ pub(super) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    #[command(alias = "add")]
     Create(Create),
+    #[command(alias = "ls")]
     List(List),
+    #[command(aliases = ["show", "info"])]
     Describe(describe::Describe),
+    #[command(alias = "alter-config")]
     Alter(alter::Alter),
     /// Delete a topic's oldest records
     #[command(subcommand, after_help = "Examples:\n  pillion topic records delete orders --partition 0 --before 1200")]
     Records(Records),
+    #[command(alias = "rm")]
     Delete(Delete),
 }
 
@@ -54,19 +59,19 @@ Examples:
   pillion topic create orders payments --if-not-exists
   pillion topic create prices --config cleanup.policy=compact --config retention.ms=-1 --json")]
 struct Create {
-    /// Names of the topics
+    /// Topic names
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Partitions of each [default: the broker's num.partitions]
+    /// Number of partitions [default: the broker's num.partitions]
     #[arg(short, long, value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// Replicas of each partition [default: the broker's]
+    /// Number of replicas of each partition [default: the broker's default.replication.factor]
     #[arg(short, long, value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
-    /// A setting of the topic; may be repeated
+    /// Topic setting; can be repeated
     #[arg(short, long = "config", value_name = "KEY=VALUE", value_parser = assignment)]
     configs: Vec<(String, String)>,
-    /// Leave topics that exist already as they are
+    /// Ignore topics that already exist
     #[arg(long)]
     if_not_exists: bool,
     /// Print JSON
@@ -84,8 +89,8 @@ Examples:
   pillion topic list --internal --json
   pillion topic list -b kafka-1:9092 --command-config client.properties")]
 struct List {
-    /// Show the broker's own topics too, such as __consumer_offsets
-    #[arg(long)]
+    /// Include internal topics, whose names start with two underscores
+    #[arg(short, long, alias = "all")]
     internal: bool,
     /// Print JSON
     #[arg(short = 'J', long)]
@@ -101,10 +106,10 @@ Examples:
   pillion topic delete orders
   pillion topic delete orders payments --if-exists --json")]
 struct Delete {
-    /// Names of the topics
+    /// Topic names
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Pass over topics that do not exist
+    /// Ignore topics that do not exist
     #[arg(long)]
     if_exists: bool,
     /// Print JSON
@@ -179,6 +184,7 @@ impl List {
             });
             write_json(&mut stdout, &serde_json::Value::from_iter(list))?;
         } else {
+            topics.retain(|topic| self.internal || !is_hidden_topic(&topic.name, topic.is_internal));
             let mut table = Table::new(["TOPIC", ">PARTITIONS"]);
             topics.iter().for_each(|topic| table.push([topic.name.clone(), topic.partitions.to_string()]));
             table.write(&mut stdout)?;

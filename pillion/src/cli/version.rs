@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 /// build.
 const DEPENDENCIES: &str = include_str!("version/dependencies.txt");
 
-/// Show the version, and with --json the licences of all that is built in
+/// Show the version and the licences of the dependencies
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -21,8 +21,8 @@ pub(super) struct Arguments {
     /// Print JSON
     #[arg(short = 'J', long)]
     json: bool,
-    /// List what is built in, with its licences
-    #[arg(long, conflicts_with = "json")]
+    /// List the dependencies with their licences
+    #[arg(long, alias = "licenses", conflicts_with = "json")]
     licences: bool,
 }
 

@@ -66,6 +66,17 @@ pub(super) fn read_text(path: &Path) -> Result<String, String> {
     decode(path).map(|(text, _)| text)
 }
 
+/// Reads a file that can only be TOML.
+///
+/// # Errors
+/// As [`read`].
+pub(crate) fn read_toml(path: &Path) -> Result<toml::Table, String> {
+    match decode(path)? {
+        (text, true) => parse_toml(&text).map_err(|problem| format!("{} is not TOML: {problem}", path.display())),
+        (_, false) => Err(format!("{} is not UTF-8 text; save it as UTF-8", path.display())),
+    }
+}
+
 /// The text of a file, and whether it was Unicode rather than ISO 8859-1.
 fn decode(path: &Path) -> Result<(String, bool), String> {
     let name = redaction::masked(&path.to_string_lossy());

@@ -1,4 +1,4 @@
-//! Spellings of values that every source may use: booleans in any letter case, and paths that start with `~`.
+//! Spellings of values that every source may use: booleans in any letter case, brokers without a port, and paths that start with `~`.
 
 use std::path::{Path, PathBuf};
 
@@ -32,6 +32,7 @@ pub(crate) fn normalized(key: &str, value: String) -> Result<String, &'static st
         BOOTSTRAP_SERVERS | LISTENERS | ADVERTISED_LISTENERS | ConsoleConfig::LISTEN if value.contains('@') => {
             Err(CREDENTIALS_IN_ADDRESS)
         }
+        BOOTSTRAP_SERVERS => Ok(super::address::bootstrap_servers(&value)),
         _ => Ok(value),
     }
 }

@@ -88,7 +88,7 @@ async fn a_group_is_read_reset_and_deleted() -> Result<()> {
     );
     ensure!(output(address, &["group", "delete", "billing"]).await? == "deleted billing\n", "it has no members now");
     let (code, _, error) = pillion(address, &["group", "describe", "billing"]).await?;
-    ensure!(code == Some(1) && error.contains("there is no group billing"), "{error}");
+    ensure!(code == Some(1) && error.contains("group billing does not exist"), "{error}");
     Ok(())
 }
 

@@ -96,7 +96,7 @@ async fn one_process_relays_the_outboxes_of_two_databases_and_two_schemas_with_a
     let status = connectors.ended().await?;
     assert_eq!(status.code(), Some(1), "{}", connectors.log());
     let log = connectors.log();
-    assert!(log.contains("the connector payments cannot go on"), "{log}");
+    assert!(log.contains("pillion: connector payments: "), "{log}");
     assert!(log.contains("connector{name=\\\"orders\\\"}") || log.contains("connector{name=\"orders\"}"), "{log}");
     wait_for("the slots to be free", || async { Ok(slots(&shop).await?.is_empty().then_some(())) }).await
 }

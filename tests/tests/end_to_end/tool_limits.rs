@@ -78,7 +78,7 @@ async fn dead_letters_are_listed_and_shown_in_the_order_of_their_times() -> Resu
     let broker = filled(2, [at(0, 3_000), at(1, 2_000), at(0, 1_000)]).await?;
     let (_, listed, error) = output(&["dead-letter", "list", "--topic", "t", "-b", broker.address()]).await?;
     let places: Vec<_> = listed.lines().filter_map(|line| line.split_whitespace().next()).collect();
-    assert_eq!(places, ["PLACE", "0:1", "1:0", "0:0"], "{error}");
+    assert_eq!(places, ["POSITION", "0:1", "1:0", "0:0"], "{error}");
     let show = ["dead-letter", "show", "0:0", "1:0", "1:7", "--topic", "t", "-b", broker.address()];
     let (code, shown, error) = output(&show).await?;
     let titles: Vec<_> = shown.lines().filter_map(|line| line.split_once("  1970").map(|(title, _)| title)).collect();

@@ -25,7 +25,7 @@ pub(super) async fn measure(client: &Client, topic: &str, records: u64, size: u3
     while count < records {
         let polled = consumer.poll(PATIENCE).await?;
         if polled.is_empty() {
-            bail!("{count} of {records} records came, and then none for {} s", PATIENCE.as_secs());
+            bail!("only {count} of {records} records arrived, and none in the last {} s", PATIENCE.as_secs());
         }
         count += polled.len() as u64;
     }

@@ -5,28 +5,28 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use pillion_cdc::outbox::Probe;
-use pillion_client::{Assignment, Client, ClientConfig, ConsumerConfig, IsolationLevel, NewTopic, Offset};
+use pillion_client::{Assignment, Client, ConsumerConfig, IsolationLevel, NewTopic, Offset};
 
 use super::figures::Figures;
+use crate::cli::cluster::Cluster;
 use crate::cli::connectors::{Chosen, ConnectorsFlags};
 use crate::cli::process::{self, Kind};
 
 /// How long a row may be on its way.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Insert rows into an outbox and wait until a consumer has each, one after another
+/// Measure the latency from an outbox INSERT to a consumer, one row at a time
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   pillion bench outbox --postgres URL --bootstrap 127.0.0.1:9092
   pillion bench outbox --config pillion.toml --json
 
-A connector must be running for this outbox, with the standard columns and routing. The rows
-are of aggregate type pillion-bench and are deleted again; their topic stays, for the connector
-would make it again. The latency is from before the INSERT, which is a transaction, to a reader
-of committed records.")]
+A connector must be running for this outbox, with the default columns and routing. The rows have
+the aggregate type pillion-bench and are deleted afterwards; their topic remains. The latency is
+measured from before the INSERT until a read_committed consumer has the record.")]
 pub(super) struct Outbox {
-    /// How many
+    /// Number of rows
     #[arg(short = 'n', long, value_name = "COUNT", default_value_t = 200, value_parser = clap::value_parser!(u64).range(1..=100_000))]
     records: u64,
     /// Print JSON
@@ -40,12 +40,7 @@ impl Outbox {
     pub(super) fn execute(self) -> Result<()> {
         let one = self.connectors.one()?;
         process::run(Kind::Tool, async {
-            let config = ClientConfig {
-                bootstrap_servers: one.config.bootstrap_servers.clone(),
-                security: one.config.security.clone(),
-                ..ClientConfig::default()
-            };
-            let client = Client::connect(config).await.context("no connection to the cluster")?;
+            let client = Cluster::of_connector(&one.config).connect().await?;
             let measured = measure(&client, &one, self.records).await;
             client.shutdown().await;
             measured?.write(self.json)
@@ -55,13 +50,13 @@ impl Outbox {
 
 async fn measure(client: &Client, one: &Chosen, records: u64) -> Result<Figures> {
     let config = &one.config;
-    let table = config.tables.first().context("the connector has a table")?;
-    let probe = Probe::connect(&config.postgres, table).await.context("cannot ask the database")?;
+    let table = config.tables.first().context("the connector has no outbox table")?;
+    let probe = Probe::connect(&config.postgres, table).await?;
     let topic = format!("outbox.event.{}", Probe::AGGREGATE_TYPE);
     let admin = client.admin();
     admin.create_topics(vec![NewTopic::new(&topic)], PATIENCE).await?;
     let measured = trips(client, &probe, &topic, records).await;
-    probe.remove().await.context("rows of the measurement are left in the outbox")?;
+    probe.remove().await.context("cannot delete the benchmark's rows from the outbox")?;
     measured
 }
 
@@ -102,7 +97,7 @@ async fn arrival(consumer: &mut pillion_client::Consumer, id: &[u8]) -> Result<u
         }
         if Instant::now() >= deadline {
             bail!(
-                "a row did not arrive within {} s; is the connector running? `pillion outbox status` shows it",
+                "a row did not arrive within {} s; check with `pillion outbox status` that the connector is running",
                 PATIENCE.as_secs()
             );
         }

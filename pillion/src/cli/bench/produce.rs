@@ -38,7 +38,7 @@ pub(super) async fn measure(
     }
     drop(under_way);
     producer.flush().await?;
-    let latencies = awaited.await.context("waiting for deliveries broke off")??;
+    let latencies = awaited.await.context("the task that waits for acknowledgements crashed")??;
     let elapsed = started.elapsed();
     Ok(Figures { what: "produce", records, bytes: records * u64::from(size), elapsed, latencies })
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use pillion_client::{Client, NewTopic};
 
-use crate::cli::flags::ClusterFlags;
+use crate::cli::cluster::ClusterFlags;
 use crate::signals;
 
 /// How long the cluster may take to make it, and to delete it.
@@ -22,12 +22,12 @@ pub(super) async fn with<T>(
     let client = cluster.connect().await?;
     let stop = signals::stop_on_signal()?;
     let made = client.admin().create_topics(vec![NewTopic { partitions, ..NewTopic::new(&name) }], PATIENCE).await?;
-    made.into_iter().try_for_each(|outcome| outcome.result).context("cannot make a topic for the measurement")?;
+    made.into_iter().try_for_each(|outcome| outcome.result).context("cannot create the benchmark's topic")?;
     let measured = stop.run_until_cancelled(measure(&client, &name)).await;
     client.shutdown().await;
     let deleted = delete(cluster, &name).await;
-    let measured = measured.context("the measurement was interrupted")??;
-    deleted.with_context(|| format!("topic {name} is left behind"))?;
+    let measured = measured.context("the benchmark was interrupted")??;
+    deleted.with_context(|| format!("cannot delete the benchmark's topic {name}"))?;
     Ok(measured)
 }
 

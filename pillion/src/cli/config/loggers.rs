@@ -7,7 +7,7 @@ use clap::Args;
 use pillion_client::{Admin, ConfigChange, ConfigOperation, ConfigResource};
 use serde_json::{Map, Value};
 
-use crate::cli::flags::ClusterFlags;
+use crate::cli::cluster::ClusterFlags;
 use crate::cli::process::{self, Kind};
 use crate::cli::text::{Table, or_dash};
 
@@ -20,19 +20,19 @@ Examples:
   pillion config loggers --unset pillion_broker::network
   pillion config loggers -b kafka-1:9092 --broker 2 --set kafka.cluster.Partition=DEBUG
 
-Levels are FATAL, ERROR, WARN, INFO, DEBUG and TRACE. A change holds at once, and until the
-broker ends; log.level in the configuration is for good.")]
+Levels are FATAL, ERROR, WARN, INFO, DEBUG and TRACE. A change applies at once and lasts until
+the broker stops. Set log.level in the configuration to keep it.")]
 pub(super) struct Loggers {
-    /// A level to set; may be repeated
+    /// Set a logger's level; can be repeated
     #[arg(short, long, value_name = "LOGGER=LEVEL", value_parser = assignment)]
     set: Vec<(String, String)>,
-    /// A logger whose level is taken back; may be repeated
+    /// Reset a logger's level; can be repeated
     #[arg(short, long, value_name = "LOGGER")]
     unset: Vec<String>,
-    /// Which broker [default: the only one]
+    /// Broker id; required if the cluster has several brokers
     #[arg(long, value_name = "ID")]
     broker: Option<i32>,
-    /// Print JSON: levels by logger
+    /// Print JSON
     #[arg(short = 'J', long)]
     json: bool,
     #[command(flatten)]
@@ -79,7 +79,8 @@ impl Loggers {
         match brokers.as_slice() {
             [only] => Ok(*only),
             several => bail!(
-                "the cluster has several brokers, each with levels of its own; name one with --broker: {several:?}"
+                "the cluster has several brokers, each with its own levels; choose one with --broker: {}",
+                several.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
             ),
         }
     }

@@ -8,9 +8,10 @@ use anyhow::{Context, Result, bail};
 use pillion_client::{Admin, Assignment, Client, Consumer, ConsumerConfig, IsolationLevel, ListedOffset, Offset};
 use tokio_util::sync::CancellationToken;
 
-use super::limits::with_advice;
+use super::limits::{record_counter, with_advice};
 use super::printing::Printer;
 use super::range::{Start, Stop};
+use super::waiting::is_unknown_topic;
 
 /// How long one poll waits for records; Ctrl-C is noticed at once all the same.
 const POLL_WAIT: Duration = Duration::from_millis(500);
@@ -43,14 +44,10 @@ pub(super) async fn read(
     stop: &CancellationToken,
 ) -> Result<()> {
     let parts = parts(&client.admin(), &range).await?;
-    let assignment = |part: &Part| Assignment {
-        topic: part.topic.clone(),
-        partition: part.partition,
-        start: range.from.offset(part.log_start, part.end),
-    };
+    let Some(assignments) = stop.run_until_cancelled(assignments(client, &range, &parts)).await else { return Ok(()) };
     let mut consumer = client.consumer(range.config.clone());
     consumer.set_limits(printer.limits());
-    consumer.assign(parts.iter().map(assignment).collect()).await?;
+    consumer.assign(assignments?).await?;
     let stops: HashMap<(&str, i32), i64> =
         parts.iter().filter_map(|part| Some(((part.topic.as_str(), part.partition), part.stop?))).collect();
     let mut unfinished = parts.iter().peekable();
@@ -71,6 +68,7 @@ pub(super) async fn read(
             }
         }
         stdout.flush()?;
+        printer.check_aborted().await;
     }
     Ok(())
 }
@@ -81,10 +79,43 @@ pub(super) async fn read(
 /// # Errors
 /// When the topic is unknown, or a leader does not answer in time.
 pub(super) async fn ends(admin: &Admin, topic: &str, isolation: IsolationLevel) -> Result<Vec<ListedOffset>> {
-    Ok(match isolation {
-        IsolationLevel::ReadCommitted => admin.list_stable_offsets(topic).await?,
-        IsolationLevel::ReadUncommitted => admin.list_offsets(topic, Offset::Latest).await?,
-    })
+    let listed = match isolation {
+        IsolationLevel::ReadCommitted => admin.list_stable_offsets(topic).await,
+        IsolationLevel::ReadUncommitted => admin.list_offsets(topic, Offset::Latest).await,
+    };
+    match listed {
+        Err(error) if is_unknown_topic(&error) => {
+            bail!(
+                "topic {topic} does not exist. Check the name with `pillion topic list`, or add --wait to wait for it"
+            )
+        }
+        listed => Ok(listed?),
+    }
+}
+
+/// The start of each partition. The end is the one that was listed, so that no record is missed before the first fetch.
+async fn assignments(client: &Client, range: &Range<'_>, parts: &[Part]) -> Result<Vec<Assignment>> {
+    let (counter, isolation) = (record_counter(client), range.config.isolation_level);
+    let mut assignments = Vec::with_capacity(parts.len());
+    for Part { topic, partition, log_start, end, .. } in parts {
+        let start = match range.from {
+            Start::Beginning => Offset::Earliest,
+            Start::End => Offset::At(*end),
+            Start::At(offset) => Offset::At(offset),
+            Start::Time(ms) => Offset::Timestamp(ms),
+            Start::Last(count) => {
+                let tail = counter.tail_start(topic, *partition, *log_start..*end, count, isolation).await;
+                let tail = tail.map_err(with_advice)?;
+                if !tail.is_exact {
+                    let note = "is too large to count exactly; the output may have fewer records";
+                    writeln!(std::io::stderr(), "note: the requested part of {topic}-{partition} {note}")?;
+                }
+                Offset::At(tail.offset)
+            }
+        };
+        assignments.push(Assignment { topic: topic.clone(), partition: *partition, start });
+    }
+    Ok(assignments)
 }
 
 async fn parts(admin: &Admin, range: &Range<'_>) -> Result<Vec<Part>> {
@@ -104,7 +135,9 @@ async fn parts(admin: &Admin, range: &Range<'_>) -> Result<Vec<Part>> {
             if !range.partitions.is_empty() && !range.partitions.contains(&partition) {
                 continue;
             }
-            let end = listed.offset.with_context(|| format!("partition {partition} of {topic} has no end"))?;
+            let end = listed
+                .offset
+                .with_context(|| format!("partition {partition} of {topic} has no end offset; it may be offline"))?;
             let log_start = offset(&starts, partition).unwrap_or(0);
             let stop = range.to.map(|to| match to {
                 Stop::End => end,

@@ -8,10 +8,10 @@ use pillion_client::ConsumedRecord;
 /// Filters; a record passes all of them.
 #[derive(Debug, Clone, Args)]
 pub(super) struct Filter {
-    /// Only records with this key; may be repeated, and any of them will do
+    /// Print only records with this key; if repeated, any key matches
     #[arg(short = 'k', long = "key", value_name = "KEY")]
     keys: Vec<String>,
-    /// Only records with this header, or with this value of it; may be repeated, and all of them must be there
+    /// Print only records with this header, or with this header value; if repeated, all must match
     #[arg(short = 'H', long = "header", value_name = "NAME[=VALUE]")]
     headers: Vec<WantedHeader>,
 }

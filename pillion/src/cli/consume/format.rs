@@ -65,8 +65,8 @@ fn directive(letter: Option<u8>) -> Result<Part, String> {
         Some(b'R') => Part::ValueLengthBinary,
         Some(b'h') => Part::Headers,
         Some(b'%') => Part::Byte(b'%'),
-        Some(other) => return Err(format!("%{} stands for nothing; see --help", char::from(other))),
-        None => return Err("a % at the end stands for nothing; see --help".to_owned()),
+        Some(other) => return Err(format!("%{} is not a format specifier; see --help", char::from(other))),
+        None => return Err("the format ends with %; write %% for a percent sign".to_owned()),
     })
 }
 
@@ -88,12 +88,12 @@ fn escape(bytes: &mut Peekable<std::str::Bytes<'_>>) -> Result<u8, String> {
         Some(b'r') => b'\r',
         Some(b'x') => match bytes.peek().is_some_and(u8::is_ascii_hexdigit) {
             true => digits(bytes, 16, 0),
-            false => return Err("after \\x come hexadecimal digits".to_owned()),
+            false => return Err("\\x must be followed by hexadecimal digits".to_owned()),
         },
         Some(b'0') => digits(bytes, 8, 0),
         Some(digit @ b'1'..=b'9') => digits(bytes, 10, u32::from(digit - b'0')),
         Some(other) => other,
-        None => return Err("a \\ at the end stands for nothing; see --help".to_owned()),
+        None => return Err("the format ends with \\; write \\\\ for a backslash".to_owned()),
     })
 }
 

@@ -1,7 +1,7 @@
 //! Fits a tool's consumer into the memory limit of its container.
 
 use pillion_broker::MemoryBudget;
-use pillion_client::{ClientError, ConsumerConfig, ConsumerLimits, GroupError, IsolationLevel};
+use pillion_client::{Client, ClientError, ConsumerConfig, ConsumerLimits, GroupError, IsolationLevel, RecordCounter};
 
 /// The tool's memory budget divided by `divisor`; unlimited outside a cgroup with a memory limit.
 pub(crate) fn budget_share(divisor: u64) -> usize {
@@ -24,6 +24,11 @@ pub(crate) fn consumer_limits(reads_headers: bool) -> ConsumerLimits {
     limits.decoder_bytes = limits.decoder_bytes.min(budget_share(4));
     limits.headers = limits.headers.filter(|_| reads_headers).map(|headers| headers.min(budget_share(4096)));
     limits
+}
+
+/// A counter that reads at most 256 MiB of a partition in one call.
+pub(super) fn record_counter(client: &Client) -> RecordCounter {
+    client.record_counter(budget_share(16).min(8 << 20)).with_fetches_max(1024)
 }
 
 /// Adds the way forward to the error of a batch or record that cannot be read.

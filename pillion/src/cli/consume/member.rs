@@ -78,6 +78,7 @@ impl Member {
                         }
                     }
                     stdout.flush()?;
+                    printer.check_aborted().await;
                 }
                 Polled::Assigned(added) => self.note_ends(&added).await?,
                 Polled::Revoked(_) => self.commit().await?,

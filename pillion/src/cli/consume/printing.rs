@@ -5,6 +5,7 @@ use std::io::Write;
 use anyhow::Result;
 use pillion_client::{ConsumedRecord, ConsumerLimits};
 
+use super::aborted::AbortedNotice;
 use super::document::{json, write_pretty};
 use super::filter::Filter;
 use super::format::Format;
@@ -28,6 +29,8 @@ pub(super) struct Printer {
     pub(super) filter: Filter,
     /// Records to be printed still.
     pub(super) left: u64,
+    /// Present if a person may see aborted records.
+    pub(super) aborted: Option<AbortedNotice>,
 }
 
 impl Printer {
@@ -35,6 +38,13 @@ impl Printer {
     pub(super) fn limits(&self) -> ConsumerLimits {
         let prints_headers = !matches!(&self.style, Style::Format(format) if !format.has_headers());
         consumer_limits(prints_headers || self.filter.has_headers())
+    }
+
+    /// Prints a notice if aborted records were printed. Call it after the output is flushed.
+    pub(super) async fn check_aborted(&mut self) {
+        if let Some(aborted) = &mut self.aborted {
+            aborted.check().await;
+        }
     }
 
     /// Prints a record if it is wanted; says whether it was taken, which it is not when there are enough already.
@@ -46,6 +56,9 @@ impl Printer {
             return Ok(true);
         }
         self.left -= 1;
+        if let Some(aborted) = &mut self.aborted {
+            aborted.add(record);
+        }
         match &self.style {
             Style::Format(format) => format.write(out, record)?,
             Style::Json => write_json(out, &json(record))?,

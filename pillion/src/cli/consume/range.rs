@@ -2,9 +2,7 @@
 
 use std::str::FromStr;
 
-use pillion_client::Offset;
-
-use crate::cli::text::milliseconds;
+use crate::cli::text::time_or_age;
 
 /// A place to begin, the same for every partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,8 +13,8 @@ pub(super) enum Start {
     End,
     /// This offset.
     At(i64),
-    /// So many before the end.
-    Last(i64),
+    /// This many records before the end.
+    Last(u64),
     /// The first record of this time or later, in milliseconds since 1970.
     Time(i64),
 }
@@ -25,33 +23,20 @@ impl FromStr for Start {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let wrong =
-            || "expected start, end, an offset, -N for the last N, or a time such as 2026-01-31T12:00:00Z".to_owned();
         match text {
-            "start" | "beginning" | "earliest" => Ok(Self::Beginning),
-            "end" | "latest" => Ok(Self::End),
-            _ => match text.strip_prefix('-') {
-                Some(count) => count.parse::<u32>().map(|count| Self::Last(count.into())).map_err(|_| wrong()),
-                None => match text.parse::<i64>() {
-                    Ok(offset) if offset >= 0 => Ok(Self::At(offset)),
-                    // kcat writes s@ and milliseconds.
-                    _ => milliseconds(text.strip_prefix('s').unwrap_or(text)).map(Self::Time).map_err(|_| wrong()),
-                },
-            },
-        }
-    }
-}
-
-impl Start {
-    /// The place in a partition, whose log starts and ends at these offsets. The end is the one that was asked for, so
-    /// that nothing is missed between asking and reading.
-    pub(super) fn offset(self, log_start: i64, end: i64) -> Offset {
-        match self {
-            Self::Beginning => Offset::Earliest,
-            Self::End => Offset::At(end),
-            Self::At(offset) => Offset::At(offset),
-            Self::Last(count) => Offset::At((end - count).max(log_start)),
-            Self::Time(ms) => Offset::Timestamp(ms),
+            "start" | "beginning" | "earliest" | "oldest" => Ok(Self::Beginning),
+            "end" | "latest" | "newest" => Ok(Self::End),
+            _ => {
+                let last = text.strip_prefix('-').and_then(|count| count.parse::<u32>().ok());
+                let offset = text.parse().ok().filter(|offset| *offset >= 0);
+                // kcat writes s@ and milliseconds.
+                let time = || time_or_age(text.strip_prefix('s').unwrap_or(text)).ok().map(Self::Time);
+                last.map(|count| Self::Last(count.into())).or(offset.map(Self::At)).or_else(time).ok_or_else(|| {
+                    "expected start, end, an offset, -N for the last N records, a time such as 2026-01-31T12:00:00Z, \
+                     or an age such as 15m"
+                        .to_owned()
+                })
+            }
         }
     }
 }
@@ -75,9 +60,9 @@ impl FromStr for Stop {
             "end" | "latest" => Ok(Self::End),
             _ => match text.parse::<i64>() {
                 Ok(offset) if offset >= 0 => Ok(Self::At(offset)),
-                _ => milliseconds(text.strip_prefix('e').unwrap_or(text))
-                    .map(Self::Time)
-                    .map_err(|_| "expected end, an offset, or a time such as 2026-01-31T12:00:00Z".to_owned()),
+                _ => time_or_age(text.strip_prefix('e').unwrap_or(text)).map(Self::Time).map_err(|_| {
+                    "expected end, an offset, a time such as 2026-01-31T12:00:00Z, or an age such as 15m".to_owned()
+                }),
             },
         }
     }
@@ -105,13 +90,6 @@ mod tests {
         for text in ["", "middle", "--1", "1.5", "-", "-x"] {
             assert!(text.parse::<Start>().is_err(), "{text}");
         }
-    }
-
-    #[test]
-    fn the_last_records_begin_no_earlier_than_the_log() {
-        assert_eq!(Start::Last(3).offset(5, 10), Offset::At(7));
-        assert_eq!(Start::Last(30).offset(5, 10), Offset::At(5));
-        assert_eq!(Start::End.offset(5, 10), Offset::At(10));
     }
 
     #[test]

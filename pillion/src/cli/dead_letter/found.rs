@@ -101,7 +101,7 @@ pub(super) async fn locate(client: &Client, topic: &str, places: &[Place]) -> Re
     let mut found = Vec::new();
     scan(client, topic, places, |one| {
         if found.len() >= count_max {
-            bail!("{topic} has more than {count_max} records; name those you want as PARTITION:OFFSET");
+            bail!("{topic} has more than {count_max} records; select some as PARTITION:OFFSET");
         }
         found.push((one.order(), one.bytes()));
         Ok(())

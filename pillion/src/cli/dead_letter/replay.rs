@@ -4,15 +4,15 @@ use anyhow::{Context, Result, bail};
 use clap::{ArgGroup, Args};
 use pillion_cdc::ConnectorConfig;
 use pillion_cdc::outbox::{self, DeadLetter};
-use pillion_client::{Client, ClientConfig};
 use serde_json::json;
 
 use super::found::{Found, Place, locate, read};
+use crate::cli::cluster::Cluster;
 use crate::cli::connectors::ConnectorsFlags;
 use crate::cli::process::{self, Kind};
 use crate::cli::report::Report;
 
-/// Write rows to their outbox table again, mended if need be; the connector publishes them
+/// Insert dead letters into their outbox table again, optionally corrected, so that they are published
 #[derive(Debug, Args)]
 #[command(
     group(ArgGroup::new("which").required(true).args(["places", "all"])),
@@ -22,22 +22,21 @@ Examples:
   pillion dead-letter replay 0:17 --config pillion.toml --column 'payload={\"total\": 100}'
   pillion dead-letter replay --all --postgres URL --bootstrap H:9092 --dry-run
 
-Each row is written in a transaction of its own, with the id it had; what stands in the table
-under that id is replaced. It is published behind what was published since: for its key that is
-another order. The dead letter stays on its topic. A role that may INSERT and DELETE is needed.
-A row that is still wrong becomes a dead letter again."
+Each row is inserted in its own transaction with its original id, and replaces a row with that id.
+It is published after newer events with the same key. The dead letter stays in its topic, and a
+row that is still invalid becomes a new dead letter. The role needs INSERT and DELETE."
 )]
 pub(super) struct Replay {
-    /// Partition and offset
+    /// Positions, as `pillion dead-letter list` shows them
     #[arg(value_name = "PARTITION:OFFSET")]
     places: Vec<Place>,
-    /// Every dead letter of this connector
+    /// Replay every dead letter of this connector
     #[arg(long)]
     all: bool,
-    /// Put this value into a column first; without = it becomes null; may be repeated
+    /// Set a column before the insert, or set it to null if = is omitted; can be repeated
     #[arg(short = 'c', long = "column", value_name = "COLUMN[=VALUE]")]
     columns: Vec<String>,
-    /// Write nothing, say what would be
+    /// Only report what would be inserted
     #[arg(long)]
     dry_run: bool,
     /// Print JSON
@@ -52,7 +51,7 @@ impl Replay {
         let one = self.connectors.one()?;
         process::run(Kind::Tool, async {
             let config = &one.config;
-            let client = connect(config).await?;
+            let client = Cluster::of_connector(config).connect().await?;
             let topic = &config.dead_letter_topic;
             let groups = locate(&client, topic, &self.places).await?;
             if let Some(missing) = self.places.iter().find(|place| !groups.iter().any(|group| group.contains(place))) {
@@ -87,7 +86,7 @@ impl Replay {
         one: &Found,
         letter: Option<DeadLetter>,
     ) -> Result<(&'static str, String)> {
-        let mut letter = letter.context("no dead letter of the connector's")?;
+        let mut letter = letter.context("the record is not a dead letter of the connector")?;
         for column in &self.columns {
             let (name, value) = column.split_once('=').map_or((&**column, None), |(name, value)| (name, Some(value)));
             letter.mend(name, value)?;
@@ -99,15 +98,4 @@ impl Replay {
         let replaced = outbox::write_back(config, &letter).await?;
         Ok((if replaced { "replaced" } else { "wrote" }, what))
     }
-}
-
-/// Connects to the cluster that the connector publishes to.
-async fn connect(config: &ConnectorConfig) -> Result<Client> {
-    let config = ClientConfig {
-        bootstrap_servers: config.bootstrap_servers.clone(),
-        client_id: "pillion".to_owned(),
-        security: config.security.clone(),
-        ..ClientConfig::default()
-    };
-    Client::connect(config).await.context("no connection to the cluster")
 }

@@ -5,22 +5,22 @@ use clap::Args;
 use pillion_client::{AdminError, ErrorCode};
 use serde_json::json;
 
-use super::lag::lag_of;
+use super::lag::offsets_of;
 use super::places::Place;
-use crate::cli::flags::ClusterFlags;
+use crate::cli::cluster::ClusterFlags;
 use crate::cli::report::Report;
 
-/// Delete groups without members, and all they have committed
+/// Delete groups that have no members, with their committed offsets
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   pillion group delete billing
   pillion group delete billing audit --if-exists")]
 pub(super) struct Delete {
-    /// Names of the groups
+    /// Group names
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
-    /// Pass over groups that do not exist
+    /// Ignore groups that do not exist
     #[arg(long)]
     if_exists: bool,
     /// Print JSON
@@ -47,16 +47,16 @@ impl Delete {
     }
 }
 
-/// Delete what a group has committed of topics that it does not read
+/// Delete a group's committed offsets for topics that it no longer reads
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   pillion group delete-offsets billing --topic orders
   pillion group delete-offsets billing --topic orders:3")]
 pub(super) struct DeleteOffsets {
-    /// Name of the group
+    /// Group name
     group: String,
-    /// A topic, or some of its partitions; may be repeated
+    /// A topic, or some of its partitions; can be repeated
     #[arg(long = "topic", value_name = "TOPIC[:PARTITION,…]", required = true)]
     places: Vec<Place>,
     /// Print JSON
@@ -70,13 +70,13 @@ impl DeleteOffsets {
     pub(super) async fn execute(self) -> Result<()> {
         let client = self.cluster.connect().await?;
         let admin = client.admin();
-        let lag = lag_of(&admin, &self.group).await?;
+        let lag = offsets_of(&admin, &self.group).await?;
         let committed = lag.partitions.iter().filter(|one| one.committed.is_some());
         let chosen = committed.filter(|one| self.places.iter().any(|place| place.has(&one.topic, one.partition)));
         let partitions: Vec<_> =
             chosen.map(|one| pillion_client::TopicPartition::new(one.topic.clone(), one.partition)).collect();
         if partitions.is_empty() {
-            bail!("group {} has committed nothing of these topics", self.group);
+            bail!("group {} has no committed offsets for these topics", self.group);
         }
         admin.delete_group_offsets(&self.group, &partitions).await.map_err(|error| anyhow::anyhow!(advised(&error)))?;
         let mut report = Report::new(self.json);
@@ -84,7 +84,7 @@ impl DeleteOffsets {
             let document = json!({
                 "group": self.group, "topic": one.topic, "partition": one.partition, "done": "deleted",
             });
-            report.done(&format!("deleted what {} has committed of {one}", self.group), document)?;
+            report.done(&format!("deleted the offset of {} for {one}", self.group), document)?;
         }
         report.finish()
     }
@@ -94,7 +94,7 @@ impl DeleteOffsets {
 fn advised(error: &AdminError) -> String {
     let advice = match error.error_code() {
         Some(ErrorCode::NonEmptyGroup) => "; stop its members first: `pillion group describe` shows them",
-        Some(ErrorCode::GroupIdNotFound) => "; `pillion group list` shows those there are",
+        Some(ErrorCode::GroupIdNotFound) => "; `pillion group list` lists the groups",
         Some(ErrorCode::GroupSubscribedToTopic) => "; its members read this topic: stop them first",
         _ => "",
     };

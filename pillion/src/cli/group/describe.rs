@@ -7,21 +7,21 @@ use clap::Args;
 use pillion_client::{GroupEpochs, GroupMember, TopicPartition};
 use serde_json::{Value, json};
 
-use super::lag::{GroupLag, PartitionLag, lag_of};
-use crate::cli::flags::ClusterFlags;
-use crate::cli::text::{Table, escaped, or_dash, write_json};
+use super::lag::{GroupLag, PartitionLag, lag_counter, lag_of};
+use crate::cli::cluster::ClusterFlags;
+use crate::cli::text::{Table, counted, escaped, or_dash, write_json};
 
-/// Show a group's members, and what it has read of each partition
+/// Show a group's members, and its offsets and lag by partition
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   pillion group describe billing
   pillion group describe billing audit --json
 
-LAG counts offsets from the committed one to the high watermark; markers of transactions and
-records that were compacted away have offsets too.")]
+LAG is 0 when the group has read every record. Otherwise it is END minus COMMITTED, a difference
+of offsets that includes transaction markers, aborted records and compacted records.")]
 pub(super) struct Describe {
-    /// Names of the groups
+    /// Group names
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
     /// Print JSON
@@ -34,10 +34,10 @@ pub(super) struct Describe {
 impl Describe {
     pub(super) async fn execute(self) -> Result<()> {
         let client = self.cluster.connect().await?;
-        let admin = client.admin();
+        let (admin, counter) = (client.admin(), lag_counter(&client));
         let mut described = Vec::with_capacity(self.groups.len());
         for group in &self.groups {
-            described.push(lag_of(&admin, group).await?);
+            described.push(lag_of(&admin, &counter, group).await?);
         }
         let mut stdout = std::io::stdout().lock();
         if self.json {
@@ -58,11 +58,11 @@ fn write_group(out: &mut impl Write, lag: &GroupLag) -> Result<()> {
     let group = &lag.group;
     let protocol = if group.protocol.is_empty() { String::new() } else { format!("  {}", escaped(&group.protocol)) };
     let members = match lag.are_members_hidden {
-        true => "members not shown: it is no group of consumers".to_owned(),
-        false => format!("{} members", group.members.len()),
+        true => "members not shown: not a consumer group".to_owned(),
+        false => counted(group.members.len(), "member"),
     };
     let epochs =
-        group.epochs.map(|GroupEpochs { group, assignment }| format!("  epoch {group}, assigned {assignment}"));
+        group.epochs.map(|GroupEpochs { group, assignment }| format!("  epoch {group}, assignment epoch {assignment}"));
     let epochs = epochs.unwrap_or_default();
     writeln!(
         out,
@@ -92,7 +92,7 @@ fn write_group(out: &mut impl Write, lag: &GroupLag) -> Result<()> {
     let idle: Vec<String> =
         group.members.iter().filter(|member| member.assigned.is_empty()).map(|member| escaped(name(member))).collect();
     if !idle.is_empty() {
-        writeln!(out, "without a partition: {}", idle.join(", "))?;
+        writeln!(out, "members without partitions: {}", idle.join(", "))?;
     }
     Ok(())
 }
@@ -103,7 +103,7 @@ fn write_members(out: &mut impl Write, members: &[GroupMember]) -> Result<()> {
     if reconciling.is_empty() {
         return Ok(());
     }
-    let mut table = Table::new(["MEMBER", "CLIENT", "HOST", ">EPOCH", "READS", "TARGET"]);
+    let mut table = Table::new(["MEMBER", "CLIENT", "HOST", ">EPOCH", "ASSIGNED", "TARGET"]);
     for (member, way) in &reconciling {
         table.push([
             name(member).to_owned(),
@@ -118,7 +118,7 @@ fn write_members(out: &mut impl Write, members: &[GroupMember]) -> Result<()> {
     let classic = reconciling.iter().filter(|(_, way)| way.speaks_classic == Some(true));
     let classic: Vec<String> = classic.map(|(member, _)| escaped(name(member))).collect();
     if !classic.is_empty() {
-        writeln!(out, "by the classic protocol still: {}", classic.join(", "))?;
+        writeln!(out, "members on the classic protocol: {}", classic.join(", "))?;
     }
     Ok(())
 }

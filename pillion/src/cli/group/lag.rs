@@ -3,7 +3,12 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, bail};
-use pillion_client::{Admin, AdminError, CommittedOffset, ErrorCode, GroupDescription, GroupMember, Offset};
+use pillion_client::{
+    Admin, AdminError, Client, CommittedOffset, ErrorCode, GroupDescription, GroupMember, Offset, RecordCounter,
+};
+
+/// The most groups whose lag one command queries. Each takes several requests.
+pub(crate) const GROUPS_MAX: usize = 200;
 
 /// A group's members, and what it has read.
 pub(crate) struct GroupLag {
@@ -29,11 +34,17 @@ pub(crate) struct PartitionLag {
     pub(crate) end: Option<i64>,
     /// Whose it is: a place in the group's members.
     pub(crate) member: Option<usize>,
+    /// Whether only transaction markers and aborted records follow the committed offset.
+    is_caught_up: bool,
 }
 
 impl PartitionLag {
-    /// Records committed to be read still; `None` when nothing is committed or the topic is gone.
+    /// 0 if no record is left to read, and otherwise the offsets up to the end; `None` when nothing is committed or the
+    /// topic is gone.
     pub(crate) fn lag(&self) -> Option<i64> {
+        if self.is_caught_up {
+            return Some(0);
+        }
         Some((self.end? - self.committed.as_ref()?.offset).max(0))
     }
 }
@@ -50,15 +61,37 @@ impl GroupLag {
     }
 }
 
-/// Asks for all of it.
+/// A counter for [`lag_of`], to be shared between groups.
+pub(crate) fn lag_counter(client: &Client) -> RecordCounter {
+    client.record_counter(1 << 20).with_fetches_max(16)
+}
+
+/// A group's members, offsets and lag.
 ///
 /// # Errors
-/// When there is no such group, or the cluster does not answer.
-pub(crate) async fn lag_of(admin: &Admin, group_id: &str) -> Result<GroupLag> {
+/// As [`offsets_of`].
+pub(crate) async fn lag_of(admin: &Admin, counter: &RecordCounter, group_id: &str) -> Result<GroupLag> {
+    let mut lag = offsets_of(admin, group_id).await?;
+    for partitions in lag.partitions.chunk_by_mut(|one, next| one.topic == next.topic) {
+        let unread =
+            |one: &PartitionLag| Some((one.partition, one.committed.as_ref()?.offset.max(one.start?)..one.end?));
+        let ranges: Vec<_> = partitions.iter().filter_map(unread).collect();
+        // Without permission to read the topic, the lag stays a difference of offsets.
+        let caught_up = counter.caught_up(&partitions[0].topic, &ranges).await.unwrap_or_default();
+        partitions.iter_mut().for_each(|one| one.is_caught_up = caught_up.binary_search(&one.partition).is_ok());
+    }
+    Ok(lag)
+}
+
+/// A group's members and offsets, without reading any records.
+///
+/// # Errors
+/// When there is no such group, or the cluster does not respond.
+pub(super) async fn offsets_of(admin: &Admin, group_id: &str) -> Result<GroupLag> {
     let (group, are_members_hidden) = described(admin, group_id).await?;
     let committed = admin.group_offsets(group_id).await?;
     if group.state == "Dead" && group.members.is_empty() && committed.is_empty() {
-        bail!("there is no group {group_id}; `pillion group list` shows those there are");
+        bail!("group {group_id} does not exist; `pillion group list` lists the groups");
     }
     let mut found: BTreeMap<(String, i32), PartitionLag> = BTreeMap::new();
     let entry = |topic: &str, partition| PartitionLag {
@@ -68,6 +101,7 @@ pub(crate) async fn lag_of(admin: &Admin, group_id: &str) -> Result<GroupLag> {
         start: None,
         end: None,
         member: None,
+        is_caught_up: false,
     };
     for offset in committed {
         let place = (offset.topic.clone(), offset.partition);
@@ -96,7 +130,7 @@ async fn described(admin: &Admin, group_id: &str) -> Result<(GroupDescription, b
     }
     let listed = admin.list_groups().await?.into_iter().find(|listed| listed.group_id == group_id);
     let listed =
-        listed.with_context(|| format!("there is no group {group_id}; `pillion group list` shows those there are"))?;
+        listed.with_context(|| format!("group {group_id} does not exist; `pillion group list` lists the groups"))?;
     let group = GroupDescription {
         group_id: listed.group_id,
         state: listed.state,

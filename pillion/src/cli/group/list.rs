@@ -5,17 +5,20 @@ use clap::Args;
 use pillion_client::GroupListing;
 use serde_json::{Value, json};
 
-use crate::cli::flags::ClusterFlags;
-use crate::cli::text::{Table, write_json};
+use super::lag::{GROUPS_MAX, lag_counter, lag_of};
+use crate::cli::cluster::ClusterFlags;
+use crate::cli::text::{Table, or_dash, write_json};
 
-/// List consumer groups with their states
+/// List consumer groups with their state and lag
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   pillion group list
-  pillion group list --state stable --state empty --json")]
+  pillion group list --state stable --state empty --json
+
+LAG is the total of `pillion group describe`. It is shown for the first 200 groups.")]
 pub(super) struct List {
-    /// Only groups in this state, such as stable or empty; may be repeated
+    /// List only groups in this state, such as stable or empty; can be repeated
     #[arg(long = "state", value_name = "STATE")]
     states: Vec<String>,
     /// Print JSON
@@ -36,9 +39,20 @@ impl List {
             write_json(&mut stdout, &Value::from_iter(groups.iter().map(document)))?;
             return Ok(());
         }
-        let mut table = Table::new(["GROUP", "STATE", "TYPE", "PROTOCOL", ">COORDINATOR"]);
-        for GroupListing { group_id, protocol_type, state, kind, coordinator } in groups {
-            table.push([group_id, state, kind, protocol_type, coordinator.to_string()]);
+        let mut table = Table::new(["GROUP", "STATE", "TYPE", "PROTOCOL", ">COORDINATOR", ">LAG"]);
+        let (admin, counter) = (client.admin(), lag_counter(&client));
+        for (index, GroupListing { group_id, protocol_type, state, kind, coordinator }) in
+            groups.into_iter().enumerate()
+        {
+            let lag = if index < GROUPS_MAX { lag_of(&admin, &counter, &group_id).await.ok() } else { None };
+            table.push([
+                group_id,
+                state,
+                kind,
+                protocol_type,
+                coordinator.to_string(),
+                or_dash(lag.map(|lag| lag.total())),
+            ]);
         }
         Ok(table.write(&mut stdout)?)
     }

@@ -29,7 +29,7 @@ impl FromStr for Place {
             partitions.map_or(Some(Vec::new()), |list| list.split(',').map(number).collect());
         match partitions {
             Some(partitions) if !topic.is_empty() => Ok(Self { topic: topic.to_owned(), partitions }),
-            _ => Err("expected TOPIC, or TOPIC:PARTITION with more partitions after commas".to_owned()),
+            _ => Err("expected TOPIC or TOPIC:PARTITIONS, such as orders or orders:0,2".to_owned()),
         }
     }
 }

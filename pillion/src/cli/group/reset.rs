@@ -4,22 +4,22 @@ mod plan;
 
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use anyhow::{Result, bail};
 use clap::{ArgGroup, Args};
 use pillion_client::{Admin, Client, CommittedOffset, ErrorCode, GroupError, GroupMetadata, Offset};
 use serde_json::{Value, json};
 
-use super::lag::{GroupLag, lag_of};
+use super::lag::{GroupLag, offsets_of};
 use super::places::Place;
+use crate::cli::cluster::ClusterFlags;
 use crate::cli::duration;
-use crate::cli::flags::ClusterFlags;
-use crate::cli::text::{Table, or_dash, write_json};
+use crate::cli::text::{Table, ago, or_dash, write_json};
 
 use plan::{Log, Planned, Target, planned};
 
-/// Put what a group has committed elsewhere; without --execute only say where
+/// Change a group's committed offsets; without --execute, only preview the change
 #[derive(Debug, Args)]
 #[command(
     group(ArgGroup::new("target").required(true).args(["to", "shift_by", "ago"])),
@@ -32,31 +32,31 @@ Examples:
   pillion group reset-offsets billing --topic orders --shift-by -10 --execute
   pillion group reset-offsets billing --topic orders --ago 2h --execute
 
-A time stands for the first record written then or later. Offsets outside of a partition's log
-become its start or end. A group with members is refused, as Kafka does: stop them first."
+A time selects the first record written at or after it. An offset outside a partition's range
+becomes its start or end. Stop the group's members first; an active group cannot be reset."
 )]
 pub(super) struct ResetOffsets {
-    /// Name of the group; one that does not exist is made
+    /// Group name; the group is created if it does not exist
     group: String,
-    /// A topic, or some of its partitions; may be repeated
+    /// A topic, or some of its partitions; can be repeated
     #[arg(long = "topic", value_name = "TOPIC[:PARTITION,…]")]
     places: Vec<Place>,
-    /// Every partition that the group has committed
+    /// Reset every partition for which the group has a committed offset
     #[arg(long)]
     all_topics: bool,
-    /// Where to: start, end, current, an offset, or a time (UTC unless it names a zone; @ and milliseconds work too)
-    #[arg(long, value_name = "WHERE")]
+    /// New position: start, end, current, an offset, or a time (UTC unless it has an offset, or @MILLISECONDS)
+    #[arg(long, value_name = "POSITION")]
     to: Option<Target>,
-    /// So many offsets on, or back
+    /// Move by this many offsets; a negative number moves back
     #[arg(long, value_name = "±N", allow_hyphen_values = true)]
     shift_by: Option<i64>,
-    /// The first record written so long ago or later, such as 2h
-    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
+    /// Move to the first record written within this duration, such as 2h
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     ago: Option<Duration>,
-    /// Do it
+    /// Commit the new offsets
     #[arg(long)]
     execute: bool,
-    /// Only say what would be done: the default
+    /// Only preview the change (the default)
     #[arg(long, conflicts_with = "execute")]
     dry_run: bool,
     /// Print JSON
@@ -82,7 +82,7 @@ impl ResetOffsets {
         }
         let planned = self.plan(&admin, lag.as_ref()).await?;
         if planned.is_empty() {
-            bail!("there is nothing to reset: the group has committed nothing of these topics");
+            bail!("the group has no committed offsets for these topics, so there is nothing to reset");
         }
         if self.execute {
             self.commit(&client, &planned).await?;
@@ -93,7 +93,7 @@ impl ResetOffsets {
     /// What there is of the group; `None` when there is none yet.
     async fn group(&self, admin: &Admin) -> Result<Option<GroupLag>> {
         let is_there = admin.list_groups().await?.into_iter().any(|listed| listed.group_id == self.group);
-        if is_there { lag_of(admin, &self.group).await.map(Some) } else { Ok(None) }
+        if is_there { offsets_of(admin, &self.group).await.map(Some) } else { Ok(None) }
     }
 
     async fn plan(&self, admin: &Admin, lag: Option<&GroupLag>) -> Result<Vec<Planned>> {
@@ -133,11 +133,7 @@ impl ResetOffsets {
     }
 
     fn target(&self) -> Target {
-        let ago = self.ago.map(|ago| {
-            let then = SystemTime::now().checked_sub(ago).unwrap_or(SystemTime::UNIX_EPOCH);
-            let since = then.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-            Target::Time(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
-        });
+        let ago = self.ago.map(|age| Target::Time(ago(age)));
         let shift = self.shift_by.map(Target::Shift);
         self.to.or(shift).or(ago).unwrap_or(Target::Current)
     }
@@ -187,7 +183,7 @@ impl ResetOffsets {
         }
         table.write(&mut stdout)?;
         if !self.execute {
-            writeln!(stdout, "\nnothing was changed; --execute does it")?;
+            writeln!(stdout, "\nnothing was changed; add --execute to commit these offsets")?;
         }
         Ok(())
     }

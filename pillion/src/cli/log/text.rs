@@ -20,7 +20,7 @@ pub(super) fn write_item(out: &mut impl Write, file: &Path, item: &Item) -> io::
             writeln!(out, "    {offset}  {}  {}{epoch}", time(*timestamp), marker_words(*marker))
         }
         Item::Zeroes { position, bytes } => {
-            writeln!(out, "  at {position}: {bytes} zeroes up to the file's end, which was grown ahead")
+            writeln!(out, "  at {position}: {bytes} preallocated zero bytes up to the end of the file")
         }
         Item::OffsetIndexEntry { offset, position } => writeln!(out, "  offset {offset} at {position}"),
         Item::TimeIndexEntry { timestamp, offset } => writeln!(out, "  {}  offset {offset}", time(*timestamp)),
@@ -36,7 +36,7 @@ pub(super) fn write_item(out: &mut impl Write, file: &Path, item: &Item) -> io::
         Item::Topic { topic_id } => writeln!(out, "  topic id {topic_id}"),
         Item::Line { text } => writeln!(out, "  {}", escaped(text)),
         Item::Finding(finding) => write_finding(out, file, finding),
-        other => writeln!(out, "  {other:?}"),
+        other => writeln!(out, "  {}", escaped(&serde_json::to_string(other)?)),
     }
 }
 
@@ -49,7 +49,7 @@ pub(super) fn write_finding(out: &mut impl Write, file: &Path, finding: &Finding
     };
     let position = finding.position.map(|position| format!(" at {position}")).unwrap_or_default();
     writeln!(out, "{severity}: {}{position}: {}", path(file), escaped(&finding.what))?;
-    writeln!(out, "  to do: {}", finding.advice)
+    writeln!(out, "  fix: {}", finding.advice)
 }
 
 /// A path, without what would move the cursor.
@@ -87,7 +87,7 @@ fn batch_line(batch: &Batch) -> String {
     if let Some(horizon) = batch.delete_horizon_ms {
         add(format!(", delete horizon {}", time(horizon)));
     }
-    let verdict = if batch.checksum_valid { "right" } else { "WRONG" };
+    let verdict = if batch.checksum_valid { "valid" } else { "INVALID" };
     add(format!(", checksum {:08x} {verdict}", batch.checksum));
     line
 }
@@ -125,8 +125,8 @@ fn producer_line(producer: &ProducerItem) -> String {
 
 fn marker_words(marker: ControlMarker) -> &'static str {
     match marker {
-        ControlMarker::Abort => "abort of a transaction",
-        ControlMarker::Commit => "commit of a transaction",
+        ControlMarker::Abort => "transaction abort marker",
+        ControlMarker::Commit => "transaction commit marker",
         ControlMarker::LeaderChange => "KRaft: new leader",
         ControlMarker::SnapshotHeader => "KRaft: snapshot begins",
         ControlMarker::SnapshotFooter => "KRaft: snapshot ends",

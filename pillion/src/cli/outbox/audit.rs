@@ -1,19 +1,20 @@
 //! `pillion outbox audit`: checks that every row's event was delivered once.
 
 use std::io::{self, Write};
-use std::time::{Duration, UNIX_EPOCH};
+use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
 use parking_lot::Mutex;
 use pillion_cdc::outbox::{self, Audit as Findings, AuditOptions, AuditStage, AuditedEvent};
 use serde_json::{Map, Value, json};
 
+use crate::cli::cluster::Cluster;
 use crate::cli::connectors::{Chosen, ConnectorsFlags};
 use crate::cli::duration;
 use crate::cli::process::{self, Kind};
-use crate::cli::text::{escaped, milliseconds};
+use crate::cli::text::{escaped, time_or_age};
 
 /// Events of each kind that the text output lists.
 const SHOWN_MAX: usize = 10;
@@ -44,7 +45,7 @@ pub(super) struct Audit {
     #[arg(long)]
     repair: bool,
     /// Wait this long for the connector to catch up
-    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = duration::parse)]
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = duration::parse)]
     wait: Duration,
     /// Print JSON: an array with one object per connector
     #[arg(short = 'J', long)]
@@ -90,14 +91,13 @@ fn parse_since(text: &str) -> Result<i64, String> {
     if text == "all" {
         return Ok(0);
     }
-    match duration::parse(text) {
-        Ok(age) => Ok(UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(age).as_millis() as i64),
-        Err(_) => milliseconds(text).map_err(|error| format!("{error}; or an age such as 2h; or `all`")),
-    }
+    time_or_age(text).map_err(|error| format!("{error}; or an age such as 2h; or `all`"))
 }
 
 /// Runs the audit with a progress bar, which is drawn only if standard error is a terminal.
 async fn audit(one: &Chosen, options: &AuditOptions) -> Result<Findings> {
+    // The audit itself retries a refused connection.
+    Cluster::of_connector(&one.config).connect().await?.shutdown().await;
     let bar = ProgressBar::no_length().with_style(ProgressStyle::with_template("{spinner} {msg}")?);
     bar.set_message("waiting for the connector to catch up");
     bar.enable_steady_tick(Duration::from_millis(100));
@@ -119,7 +119,7 @@ async fn audit(one: &Chosen, options: &AuditOptions) -> Result<Findings> {
     };
     let findings = outbox::audit(&one.config, options, &on_progress).await;
     bar.finish_and_clear();
-    findings.with_context(|| format!("cannot audit {}", one.config.postgres))
+    Ok(findings?)
 }
 
 /// The reason for a non-zero exit code.

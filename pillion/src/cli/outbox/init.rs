@@ -1,6 +1,7 @@
 //! `pillion outbox init`: what a database needs, printed or made.
 
 use std::io::Write;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
@@ -11,35 +12,41 @@ use serde_json::json;
 
 use crate::cli::flags::{ConfigurationFlags, SourceFlags};
 use crate::cli::process::{self, Kind};
+use crate::cli::text::{escaped, without_library_terms};
 use crate::config::{POSTGRES_URL, Parts};
 
-/// Print the SQL for outbox table, publication and replication slot, or run it
+/// The longest that the checks may delay a command which only prints the SQL.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Print or run the SQL that creates the outbox table, publication and replication slot
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion outbox init                                       look at the SQL; needs no database
+  pillion outbox init                                       print the SQL; needs no database
   pillion outbox init --table orders.outbox | psql URL      run it yourself
-  pillion outbox init --postgres URL --apply                run it; what exists is left alone
-  pillion outbox init --role relay --postgres URL --apply   also make a role for the connector
-  pillion outbox init --partitioned --postgres URL --apply  a partition a day, dropped by `outbox prune`
-  pillion outbox init --set source.mode=polling             for a database that does not replicate
-  pillion outbox init --inbox --postgres URL --apply        the table of a consumer, in its own database
+  pillion outbox init --postgres URL --apply                run it; existing objects are kept
+  pillion outbox init --role relay --postgres URL --apply   also create a role for the connector
+  pillion outbox init --partitioned --postgres URL --apply  daily partitions, which `outbox prune` drops
+  pillion outbox init --set source.mode=polling             without logical replication
+  pillion outbox init --inbox --postgres URL --apply        create a consumer's inbox table
 
-The table is the one of Debezium's outbox event router. A service writes an event in the
-transaction that makes it true:
+--apply first checks wal_level and the role's privileges, and changes nothing if a check fails.
+
+The table has the columns of Debezium's outbox event router. A service inserts an event in the
+same transaction as the change that it describes:
   INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload)
   VALUES (gen_random_uuid(), 'order', '42', 'OrderPlaced', '{\"total\": 100}');
-and it arrives on topic outbox.event.order with key 42.")]
+The connector publishes it to the topic outbox.event.order with the key 42.")]
 pub(super) struct Init {
     #[command(flatten)]
     source: SourceFlags,
-    /// Also make this login role: it may replicate, and read and prune the outbox tables
+    /// Also create this login role, with the privileges to replicate and to read and prune the outbox tables
     #[arg(long, value_name = "NAME")]
     role: Option<String>,
-    /// Make tables of partitions by time, one a day unless said otherwise. Their primary key is (id, created_at)
+    /// Partition new tables by time, daily by default. Their primary key is (id, created_at)
     #[arg(long, value_name = "INTERVAL", num_args = 0..=1, default_missing_value = "day", require_equals = true)]
     partitioned: Option<Interval>,
-    /// Make a consumer's inbox instead: the table that remembers which events were processed [default: public.inbox]
+    /// Create a consumer's inbox instead: the table of the events that it has processed [default: public.inbox]
     #[arg(
         long,
         value_name = "[SCHEMA.]TABLE",
@@ -49,7 +56,7 @@ pub(super) struct Init {
         conflicts_with_all = ["role", "partitioned", "tables", "slot", "publication"]
     )]
     inbox: Option<TableName>,
-    /// Run the statements in the database after printing them
+    /// Run the statements in the database and print a summary
     #[arg(long)]
     apply: bool,
     /// Print JSON
@@ -84,24 +91,23 @@ impl Init {
             None => outbox::init_sql(&config.source(), &setup),
         };
         let mut stdout = std::io::stdout();
-        if !self.json {
-            write!(stdout, "{sql}")?;
-        }
+        let mut text = sql.clone();
         if self.apply {
             process::run(Kind::Tool, async {
-                let outcome = match &self.inbox {
-                    Some(table) => apply_inbox(&config, table).await?,
+                let summary = match &self.inbox {
+                    Some(table) => vec![apply_inbox(&config, table).await?],
                     None => apply(&config, &setup).await?,
                 };
-                if !self.json {
-                    // A line break in a name would end the comment.
-                    writeln!(stdout, "\n-- {}", outcome.replace(char::is_control, " "))?;
-                }
+                text = summary.iter().map(|line| escaped(line) + "\n").collect();
                 Ok(())
             })?;
         }
-        if self.json {
-            writeln!(stdout, "{}", json!({ "sql": sql, "applied": self.apply }))?;
+        match self.json {
+            true => writeln!(stdout, "{}", json!({ "sql": sql, "applied": self.apply }))?,
+            false => write!(stdout, "{text}")?,
+        }
+        if !self.apply && self.inbox.is_none() && self.source.postgres.is_some() {
+            process::run(Kind::Tool, warn_of_problems(&config, &setup))?;
         }
         Ok(())
     }
@@ -114,22 +120,43 @@ impl Init {
             }
             self.source.add_to(layers);
         })?;
-        configuration.connector.context("a connector was asked for")
+        configuration.connector.context("the configuration has several connectors; name one with --connector")
     }
 }
 
-/// Says in a sentence what there is now.
-async fn apply(config: &ConnectorConfig, setup: &Setup) -> Result<String> {
-    let source = config.source();
-    let database = &config.postgres;
-    outbox::apply(database, &source, setup).await.with_context(|| format!("cannot prepare {database}"))?;
+/// Prints to standard error what would make the printed SQL fail.
+async fn warn_of_problems(config: &ConnectorConfig, setup: &Setup) -> Result<()> {
+    let warnings = match tokio::time::timeout(CHECK_TIMEOUT, outbox::inspect(config, setup)).await {
+        Ok(Ok(inspection)) => inspection.problems,
+        Ok(Err(error)) => vec![format!("{:#}. The database was not checked", anyhow::Error::new(error))],
+        Err(_) => vec![format!("{} did not respond. The database was not checked", config.postgres)],
+    };
+    let mut stderr = std::io::stderr().lock();
+    for warning in warnings {
+        writeln!(stderr, "warning: {}", escaped(&without_library_terms(&warning)))?;
+    }
+    Ok(writeln!(stderr, "Nothing was changed. Add --apply to run this SQL.")?)
+}
+
+/// Checks the database, sets it up, and returns the lines of a summary.
+async fn apply(config: &ConnectorConfig, setup: &Setup) -> Result<Vec<String>> {
+    let (source, database) = (config.source(), &config.postgres);
+    let before = outbox::inspect(config, setup).await?;
+    if !before.problems.is_empty() {
+        anyhow::bail!(
+            "{}\nNothing was changed in {database}. Fix the above and run this command again, or omit --apply to print \
+             the SQL for an administrator.",
+            before.problems.join("\n")
+        );
+    }
+    outbox::apply(database, &source, setup).await?;
     let failures: Vec<String> = match setup.is_polled {
         true => {
             let found = checks::examine_database(config).await;
             found.into_iter().filter(|one| one.verdict == Verdict::Failed).map(|one| one.message).collect()
         }
         false => {
-            let failures = checks::run(database, &source).await.with_context(|| format!("cannot check {database}"))?;
+            let failures = checks::run(database, &source).await?;
             failures.iter().map(ToString::to_string).collect()
         }
     };
@@ -137,16 +164,14 @@ async fn apply(config: &ConnectorConfig, setup: &Setup) -> Result<String> {
         let list: String = failures.iter().map(|failure| format!("\n  - {failure}")).collect();
         anyhow::bail!("{database} is not ready yet:{list}");
     }
-    let tables: Vec<String> = source.tables.iter().map(ToString::to_string).collect();
-    let read = match setup.is_polled {
-        true => format!("polled as {}", source.slot),
-        false => format!("publication {}, slot {}", source.publication, source.slot),
-    };
-    Ok(format!("{database} is ready: table {}, {read}", tables.join(", ")))
+    let line = |(object, exists): &(String, bool)| format!("{} {object}", if *exists { "found  " } else { "created" });
+    let mut summary: Vec<String> = before.objects.iter().map(line).collect();
+    summary.push(format!("{database} is ready. Start the connector with `pillion run` and the same settings."));
+    Ok(summary)
 }
 
 async fn apply_inbox(config: &ConnectorConfig, table: &TableName) -> Result<String> {
     let database = &config.postgres;
-    outbox::apply_inbox(database, table).await.with_context(|| format!("cannot prepare {database}"))?;
-    Ok(format!("{database} has the inbox {table}"))
+    outbox::apply_inbox(database, table).await?;
+    Ok(format!("{database} has the inbox table {table}"))
 }

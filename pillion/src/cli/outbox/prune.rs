@@ -13,39 +13,39 @@ use crate::cli::duration;
 use crate::cli::process::{self, Kind};
 use crate::signals;
 
-/// Remove rows that are old and published, or drop their partitions
+/// Delete old rows that have been published, or drop their partitions
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion outbox prune --postgres URL --older-than 7d --dry-run     count them
+  pillion outbox prune --postgres URL --older-than 7d --dry-run     only count them
   pillion outbox prune --postgres URL --older-than 7d
   pillion outbox prune --config pillion.toml --older-than 7d --every 1h
 
-A row goes once its transaction was committed before the slot's confirmed position; while a
-connector is behind, nothing goes. Age is by table.field.event.timestamp, the column created_at,
-or the time of commit (track_commit_timestamp).
+A row is deleted only if its transaction committed before the slot's confirmed position. Nothing
+is deleted while the connector lags. A row's age comes from table.field.event.timestamp, the
+column created_at, or its commit time (track_commit_timestamp).
 
-Of a table with partitions by that column, those that are old as a whole are dropped, and the
-coming ones are made: run it as the table's owner. Otherwise SELECT and DELETE are enough.")]
+If a table is partitioned by that column, old partitions are dropped and upcoming ones are
+created, which needs the table's owner. Otherwise SELECT and DELETE are enough.")]
 pub(super) struct Prune {
     #[command(flatten)]
     connectors: ConnectorsFlags,
-    /// Remove only what was written longer ago than this, such as 7d or 12h
-    #[arg(long, value_name = "AGE", value_parser = duration::parse)]
+    /// Delete only rows older than this, such as 7d or 12h
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     older_than: Duration,
-    /// Do it again after this time, until stopped
-    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
+    /// Repeat at this interval until stopped
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     every: Option<Duration>,
-    /// Remove nothing, say what would be once the connector has caught up
+    /// Only report what would be deleted once the connector has caught up
     #[arg(long)]
     dry_run: bool,
-    /// Remove about so many rows in one transaction
+    /// Approximate number of rows to delete in one transaction
     #[arg(long, value_name = "ROWS", default_value_t = 5000, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     batch: u32,
-    /// Give a connector that is behind this long to catch up
-    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = duration::parse)]
+    /// Wait this long for the connector to catch up
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = duration::parse)]
     wait: Duration,
-    /// Print JSON, a line a table
+    /// Print one JSON object per table
     #[arg(short = 'J', long)]
     json: bool,
 }
@@ -79,8 +79,10 @@ impl Prune {
 
 async fn prune_all(chosen: &[Chosen], options: &PruneOptions, is_json: bool) -> Result<()> {
     for one in chosen {
-        let pruned = outbox::prune(&one.config, options).await;
-        let pruned = pruned.with_context(|| format!("cannot prune {}", one.config.postgres))?;
+        let pruned = match outbox::prune(&one.config, options).await {
+            pruned if chosen.len() > 1 => pruned.with_context(|| format!("connector {}", one.name))?,
+            pruned => pruned?,
+        };
         let mut stdout = std::io::stdout().lock();
         for table in &pruned {
             match is_json {
@@ -115,7 +117,7 @@ fn write_pruned(out: &mut impl Write, pruned: &Pruned, is_dry: bool) -> Result<(
     }
     if pruned.batches_locked > 0 {
         let batches = pruned.batches_locked;
-        writeln!(out, "{}: {batches} batches passed over, for somebody had locked their rows", pruned.table)?;
+        writeln!(out, "{}: {batches} batches skipped because their rows are locked", pruned.table)?;
     }
     Ok(())
 }

@@ -2,15 +2,16 @@
 
 use std::io::Write;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use clap::Args;
 use pillion_cdc::outbox::{self, Plan, RepublishFrom, Republished};
 use serde_json::{Value, json};
 
+use crate::cli::cluster::Cluster;
 use crate::cli::connectors::{Chosen, ConnectorsFlags};
 use crate::cli::process::{self, Kind};
 
-/// Publish rows that are still in the table once more, for a cluster that lost them
+/// Publish rows of the outbox table again, for a cluster that lost them
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -18,19 +19,19 @@ Examples:
   pillion outbox republish --from 4bf92f35-77b3-4da6-a3ce-929d0e0e4736 --config pillion.toml
   pillion outbox republish --from 16/B374D848 --config pillion.toml      (needs pg_walinspect)
 
-Stop the connector first. Records are those the connector would send, through the same router.
-Consumers may see an event again, with the id it had: an inbox makes that harmless.
+Stop the connector first. The records are the same as the connector's. Consumers may get an event
+a second time, with the same id; an inbox table filters such duplicates.
 
-The order is that of the commits where the server knows it (a position, track_commit_timestamp),
-otherwise that of created_at, which is when a transaction began: with --from TIME, go back by
-as much as your longest transaction takes.")]
+Rows are sent in commit order if the server knows it (--from LSN, or track_commit_timestamp).
+Otherwise they are ordered by created_at, the start of their transaction, so choose a --from TIME
+that is earlier by the length of your longest transaction.")]
 pub(super) struct Republish {
     #[command(flatten)]
     connectors: ConnectorsFlags,
-    /// Begin here: the id of an event, a time, or a position in Postgres' log
+    /// Start position: an event id, a time, or a WAL position (LSN)
     #[arg(long, value_name = "ID|TIME|LSN")]
     from: RepublishFrom,
-    /// Publish nothing, say what would be
+    /// Only report what would be published
     #[arg(long)]
     dry_run: bool,
     /// Print JSON
@@ -42,15 +43,16 @@ impl Republish {
     pub(super) fn execute(self) -> Result<()> {
         let one = self.connectors.one()?;
         process::run(Kind::Tool, async {
-            let database = one.config.postgres.clone();
-            let failed = || format!("cannot republish from {database}");
-            let plan = outbox::plan(&one.config, &self.from).await.with_context(failed)?;
+            if !self.dry_run {
+                Cluster::of_connector(&one.config).connect().await?.shutdown().await;
+            }
+            let plan = outbox::plan(&one.config, &self.from).await?;
             if !self.json {
                 write_plan(&one, &self.from, &plan)?;
             }
             let done = match self.dry_run {
                 true => Republished::default(),
-                false => outbox::republish(&one.config, &self.from).await.with_context(failed)?,
+                false => outbox::republish(&one.config, &self.from).await?,
             };
             match self.json {
                 true => writeln!(std::io::stdout(), "{}", document(&plan, &done, self.dry_run))?,
@@ -58,7 +60,7 @@ impl Republish {
             }
             match done.left_out.len() {
                 0 => Ok(()),
-                count => bail!("{count} rows were left out"),
+                count => bail!("{count} rows were skipped"),
             }
         })
     }
@@ -68,14 +70,10 @@ fn write_plan(one: &Chosen, from: &RepublishFrom, plan: &Plan) -> Result<()> {
     let mut stdout = std::io::stdout().lock();
     let servers = one.config.bootstrap_servers.join(",");
     for table in &plan.tables {
-        writeln!(
-            stdout,
-            "{}: {} rows from {from} on, in the order of {}, to {servers}",
-            table.table, table.rows, table.order
-        )?;
+        writeln!(stdout, "{}: {} rows from {from}, ordered by {}, to {servers}", table.table, table.rows, table.order)?;
     }
     if let Some(holder) = &plan.holder {
-        writeln!(stdout, "a connector runs as {}, {holder}: stop that connector first", one.config.slot)?;
+        writeln!(stdout, "a connector is using slot {} ({holder}); stop that connector first", one.config.slot)?;
     }
     Ok(())
 }
@@ -86,7 +84,7 @@ fn write_done(done: &Republished) -> Result<()> {
         writeln!(stdout, "{topic}: {records} records")?;
     }
     for left_out in &done.left_out {
-        writeln!(stdout, "left out: {left_out}")?;
+        writeln!(stdout, "skipped: {left_out}")?;
     }
     Ok(())
 }

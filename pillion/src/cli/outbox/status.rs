@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
 use clap::Args;
 use pillion_cdc::outbox::{self, ClusterHealth, Health, PollingHealth, SlotHealth, TableHealth};
 use serde_json::{Value, json};
@@ -10,23 +10,23 @@ use serde_json::{Value, json};
 use crate::cli::connectors::{Chosen, ConnectorsFlags};
 use crate::cli::duration;
 use crate::cli::process::{self, Kind};
-use crate::cli::text::{row, size, write_columns};
+use crate::cli::text::{row, size, without_library_terms, write_columns};
 
-/// Show slot, lag, retained log, progress and dead letters
+/// Show the replication slot, lag, retained WAL, progress and dead letters
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   pillion outbox status --postgres URL --bootstrap 127.0.0.1:9092
   pillion outbox status --config pillion.toml --json
 
-The exit code is 1 when there is no slot, or it is lost. The lag in seconds is shown to the role
-that streams and to members of pg_read_all_stats. With source.mode=polling, rows that are not yet
-published are counted instead, which takes SELECT on the tables.")]
+The exit code is 1 if the slot is missing or invalidated. The lag in seconds is visible only to
+the connector's role and to members of pg_read_all_stats. With source.mode=polling, unpublished
+rows are counted instead, which needs SELECT on the tables.")]
 pub(super) struct Status {
     #[command(flatten)]
     connectors: ConnectorsFlags,
     /// Print JSON
-    #[arg(long)]
+    #[arg(short = 'J', long)]
     json: bool,
 }
 
@@ -36,8 +36,7 @@ impl Status {
         process::run(Kind::Tool, async {
             let mut asked = Vec::with_capacity(chosen.len());
             for one in chosen {
-                let database = one.config.postgres.clone();
-                let health = outbox::health(&one.config).await.with_context(|| format!("cannot ask {database}"))?;
+                let health = outbox::health(&one.config).await?;
                 asked.push((one, health));
             }
             let mut stdout = std::io::stdout().lock();
@@ -57,7 +56,10 @@ impl Status {
                     None if health.polling.is_some() => {}
                     None => bail!("replication slot {} does not exist: run `pillion outbox init`", one.config.slot),
                     Some(slot) if slot.is_lost => {
-                        bail!("replication slot {} is lost; `pillion doctor` says how to go on", one.config.slot)
+                        bail!(
+                            "replication slot {} is invalidated; `pillion doctor` shows how to recover",
+                            one.config.slot
+                        )
                     }
                     Some(_) => {}
                 }
@@ -97,7 +99,7 @@ fn lines(one: &Chosen, health: &Health) -> Vec<Vec<String>> {
                 &format!("on {}", one.config.dead_letter_topic),
             ]));
         }
-        Err(reason) => lines.push(row(["broker", "not asked", reason])),
+        Err(reason) => lines.push(row(["broker", "unavailable", &without_library_terms(reason)])),
     }
     for TableHealth { table, rows, bytes, partitions } in &health.tables {
         let rows = rows.map_or("not analysed yet".to_owned(), |rows| format!("about {rows} rows"));
@@ -108,23 +110,27 @@ fn lines(one: &Chosen, health: &Health) -> Vec<Vec<String>> {
 }
 
 fn polling_lines(one: &Chosen, polling: &PollingHealth) -> [Vec<String>; 2] {
-    let holder = polling.holder.as_ref().map_or("nobody polls".to_owned(), |holder| format!("polled by {holder}"));
-    let waiting = polling.rows_waiting.map_or("not known".to_owned(), |rows| format!("{rows} rows"));
+    let holder =
+        polling.holder.as_ref().map_or("no connector is polling".to_owned(), |holder| format!("polled by {holder}"));
+    let waiting = polling.rows_waiting.map_or("unknown".to_owned(), |rows| format!("{rows} rows"));
     [row(["polling", &one.config.slot, &holder]), row(["waiting", &waiting, "committed and not published yet"])]
 }
 
 fn slot_lines(one: &Chosen, health: &Health, slot: &SlotHealth, lines: &mut Vec<Vec<String>>) {
-    let holder = slot.holder.as_ref().map_or("nobody streams from it".to_owned(), |holder| format!("held by {holder}"));
+    let holder = slot
+        .holder
+        .as_ref()
+        .map_or("inactive: no connector is streaming".to_owned(), |holder| format!("held by {holder}"));
     lines.push(row(["slot", &one.config.slot, &holder]));
     let confirmed = format!("of {}", health.server);
     lines.push(row(["confirmed", &slot.confirmed.to_string(), &confirmed]));
-    let lag = slot.lag.map_or("time not known".to_owned(), duration::text);
+    let lag = slot.lag.map_or("time unknown".to_owned(), duration::text);
     lines.push(row(["lag", &size(slot.lag_bytes), &lag]));
     let limit = match slot.retained_bytes_max {
         Some(limit) => format!("of {} (max_slot_wal_keep_size), {}", size(limit), slot.wal_status),
-        None => format!("without a limit (max_slot_wal_keep_size), {}", slot.wal_status),
+        None => format!("no limit (max_slot_wal_keep_size), {}", slot.wal_status),
     };
-    lines.push(row(["retained", &slot.retained_bytes.map_or("nothing".to_owned(), size), &limit]));
+    lines.push(row(["retained WAL", &slot.retained_bytes.map_or("none".to_owned(), size), &limit]));
 }
 
 fn document(one: &Chosen, health: &Health) -> Value {

@@ -105,7 +105,7 @@ impl Reader {
                 (Ok(0), _) => return,
                 (Err(error), _) => Err(unreadable(error)),
                 (Ok(length), _) if length > self.bytes_max && !line.ends_with(b"\n") => {
-                    Err(self.too_long("check that the input has one record a line"))
+                    Err(self.too_long("check that the input has one record per line"))
                 }
                 (Ok(_), Some(text_file)) => text_file.content(line, &position),
                 (Ok(_), None) => {

@@ -10,7 +10,7 @@ use serde::de::{Error, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
-const EXPECTED: &str = r#"--json reads one {"key": …, "value": …, "headers": …} a line, with "value": null for a tombstone; omit --json to send the line itself as the value"#;
+const EXPECTED: &str = r#"--json reads one {"key": …, "value": …, "headers": …} per line, with "value": null for a tombstone; omit --json to send the line itself as the value"#;
 
 /// The parts of a record that a line has.
 #[derive(Default)]

@@ -9,10 +9,7 @@ use pillion_cdc::outbox::{self, Health};
 use pillion_client::{Admin, AdminError, Client, ClusterDescription, ListedOffset, LogDirectory, Offset};
 
 use super::console::{self, Overview};
-use crate::cli::group::{GroupLag, lag_of};
-
-/// Groups asked about, at most: each is some requests.
-const GROUPS_MAX: usize = 200;
+use crate::cli::group::{GROUPS_MAX, GroupLag, lag_counter, lag_of};
 
 /// What there was to see.
 pub(super) struct Look {
@@ -69,9 +66,10 @@ impl Look {
         let groups_left_out = listed.len().saturating_sub(GROUPS_MAX);
         listed.truncate(GROUPS_MAX);
         let mut groups = Vec::with_capacity(listed.len());
+        let counter = lag_counter(client);
         for group in listed {
             // One that ended in between is left out.
-            groups.extend(lag_of(&admin, &group.group_id).await.ok());
+            groups.extend(lag_of(&admin, &counter, &group.group_id).await.ok());
         }
         let mut asked = Vec::with_capacity(connectors.len());
         for (name, config) in connectors {

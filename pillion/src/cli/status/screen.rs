@@ -8,7 +8,7 @@ use super::look::{Connector, Look, Topic};
 use super::rates::Rates;
 use crate::cli::duration;
 use crate::cli::group::GroupLag;
-use crate::cli::text::{Table, escaped, or_dash, size};
+use crate::cli::text::{Table, counted, escaped, is_hidden_topic, or_dash, size, without_library_terms};
 
 /// Topics and groups shown, unless all are asked for.
 const ROWS_MAX: usize = 15;
@@ -17,7 +17,7 @@ const ROWS_MAX: usize = 15;
 pub(super) fn write(out: &mut impl Write, look: &Look, rates: &Rates, is_all: bool) -> io::Result<()> {
     write_cluster(out, look, rates)?;
     let limit = if is_all { usize::MAX } else { ROWS_MAX };
-    write_topics(out, look, rates, limit)?;
+    write_topics(out, look, rates, limit, is_all)?;
     write_groups(out, look, rates, limit)?;
     write_connectors(out, look, rates)?;
     write_errors(out, look)
@@ -46,10 +46,15 @@ fn write_cluster(out: &mut impl Write, look: &Look, rates: &Rates) -> io::Result
                         (Some(free), Some(total)) => format!(", {} free of {}", size(free), size(total)),
                         _ => String::new(),
                     };
-                    writeln!(out, "disk of {broker}  {}: {} of logs{disk}", escaped(&directory.path), size(logs))?;
+                    writeln!(
+                        out,
+                        "disk of broker {broker}  {}: {} of logs{disk}",
+                        escaped(&directory.path),
+                        size(logs)
+                    )?;
                 }
             }
-            Err(reason) => writeln!(out, "disk of {broker}  not known: {}", escaped(reason))?,
+            Err(reason) => writeln!(out, "disk of broker {broker}  unknown: {}", escaped(reason))?,
         }
     }
     Ok(())
@@ -59,11 +64,11 @@ fn process_line(console: &Overview, rates: &Rates) -> String {
     let mut parts = vec![format!("pillion {}", escaped(&console.version))];
     if let Some(process) = &console.process {
         parts.push(format!("up {}", duration::text(elapsed_since(process.started_ms))));
-        parts.push(size(process.resident_bytes));
+        parts.push(format!("memory {}", size(process.resident_bytes)));
     }
-    parts.extend(rates.cpu.map(|cpu| format!("{:.0} % of a core", cpu * 100.0)));
+    parts.extend(rates.cpu.map(|cpu| format!("{:.0} % CPU", cpu * 100.0)));
     if let Some(broker) = &console.broker {
-        parts.push(format!("{} connections", broker.connections));
+        parts.push(counted(broker.connections, "connection"));
     }
     if let Some((received, sent)) = rates.network {
         parts.push(format!("in {}/s, out {}/s", size(received as u64), size(sent as u64)));
@@ -79,12 +84,14 @@ fn elapsed_since(epoch_ms: i64) -> Duration {
     then.elapsed().unwrap_or_default()
 }
 
-fn write_topics(out: &mut impl Write, look: &Look, rates: &Rates, limit: usize) -> io::Result<()> {
+fn write_topics(out: &mut impl Write, look: &Look, rates: &Rates, limit: usize, is_all: bool) -> io::Result<()> {
     let rate = |topic: &Topic| rates.appended.get(&topic.name).copied().unwrap_or(0.0);
-    let mut topics: Vec<&Topic> = look.topics.iter().filter(|topic| !topic.is_internal).collect();
-    let own: u64 = look.topics.iter().filter(|topic| topic.is_internal).map(|topic| topic.bytes).sum();
+    let is_hidden =
+        |topic: &&Topic| if is_all { topic.is_internal } else { is_hidden_topic(&topic.name, topic.is_internal) };
+    let (hidden, mut topics): (Vec<&Topic>, Vec<&Topic>) = look.topics.iter().partition(is_hidden);
+    let own: u64 = hidden.iter().map(|topic| topic.bytes).sum();
     let total: f64 = topics.iter().map(|topic| rate(topic)).sum();
-    writeln!(out, "\n{} topics, {total:.0} records/s; the broker's own topics take {}", topics.len(), size(own))?;
+    writeln!(out, "\n{}, {total:.0} offsets/s; internal topics use {}", counted(topics.len(), "topic"), size(own))?;
     if topics.is_empty() {
         return Ok(());
     }
@@ -92,7 +99,7 @@ fn write_topics(out: &mut impl Write, look: &Look, rates: &Rates, limit: usize) 
         rate(other).total_cmp(&rate(one)).then(other.bytes.cmp(&one.bytes)).then(one.name.cmp(&other.name))
     };
     topics.sort_by(busiest);
-    let mut table = Table::new(["TOPIC", ">PARTITIONS", ">RECORDS", ">RECORDS/S", ">SIZE"]);
+    let mut table = Table::new(["TOPIC", ">PARTITIONS", ">OFFSETS", ">OFFSETS/S", ">SIZE"]);
     for topic in topics.iter().take(limit) {
         let (records, rate) = match &topic.problem {
             Some(_) => ("?".to_owned(), "?".to_owned()),
@@ -105,13 +112,13 @@ fn write_topics(out: &mut impl Write, look: &Look, rates: &Rates, limit: usize) 
 }
 
 fn write_groups(out: &mut impl Write, look: &Look, rates: &Rates, limit: usize) -> io::Result<()> {
-    writeln!(out, "\n{} groups", look.groups.len() + look.groups_left_out)?;
+    writeln!(out, "\n{}", counted(look.groups.len() + look.groups_left_out, "group"))?;
     if look.groups.is_empty() {
         return Ok(());
     }
     let mut groups: Vec<&GroupLag> = look.groups.iter().collect();
     groups.sort_by_key(|lag| std::cmp::Reverse(lag.total()));
-    let mut table = Table::new(["GROUP", "STATE", ">MEMBERS", ">LAG", ">READ/S"]);
+    let mut table = Table::new(["GROUP", "STATE", ">MEMBERS", ">LAG", ">OFFSETS/S"]);
     for lag in groups.iter().take(limit) {
         let group = &lag.group;
         let members = if lag.are_members_hidden { "?".to_owned() } else { group.members.len().to_string() };
@@ -128,7 +135,7 @@ fn write_rest(out: &mut impl Write, count: usize, limit: usize, left_out: usize)
         writeln!(out, "and {hidden} more; --all shows them")?;
     }
     if left_out > 0 {
-        writeln!(out, "and {left_out} more that were not asked about")?;
+        writeln!(out, "and {left_out} more that were not queried")?;
     }
     Ok(())
 }
@@ -138,8 +145,17 @@ fn write_connectors(out: &mut impl Write, look: &Look, rates: &Rates) -> io::Res
         return Ok(());
     }
     writeln!(out)?;
-    let mut table =
-        Table::new(["CONNECTOR", "STATE", "SLOT", ">LAG", ">LAG TIME", ">RETAINED", "WAL", ">ROWS/S", ">DEAD LETTERS"]);
+    let mut table = Table::new([
+        "CONNECTOR",
+        "STATE",
+        "SLOT",
+        ">LAG",
+        ">LAG TIME",
+        ">RETAINED WAL",
+        "WAL STATUS",
+        ">ROWS/S",
+        ">DEAD LETTERS",
+    ]);
     for connector in &look.connectors {
         table.push(connector_row(connector, look, rates));
     }
@@ -156,7 +172,7 @@ fn connector_row(connector: &Connector, look: &Look, rates: &Rates) -> [String; 
     let state = match (known, health, slot) {
         (Some(known), ..) if known.paused.is_some() => "paused".to_owned(),
         (Some(known), ..) => known.state.clone(),
-        (None, None, _) => "not known".to_owned(),
+        (None, None, _) => "unknown".to_owned(),
         (None, Some(_), None) => polls.unwrap_or("no slot").to_owned(),
         (None, Some(_), Some(slot)) if slot.is_lost => "slot lost".to_owned(),
         (None, Some(_), Some(slot)) => if slot.holder.is_some() { "streaming" } else { "not running" }.to_owned(),
@@ -202,5 +218,5 @@ fn write_errors(out: &mut impl Write, look: &Look) -> io::Result<()> {
         return Ok(());
     }
     writeln!(out)?;
-    errors.iter().try_for_each(|error| writeln!(out, "{}", escaped(error)))
+    errors.iter().try_for_each(|error| writeln!(out, "{}", escaped(&without_library_terms(error))))
 }

@@ -1,115 +1,72 @@
-//! Times as people write and read them: RFC 3339, UTC where no zone is given.
+//! Times on the command line: RFC 3339, in UTC unless an offset is given.
 
+use std::time::{Duration, UNIX_EPOCH};
+
+use jiff::SignedDuration;
+use jiff::civil::{DateTime, Time, datetime};
+use jiff::fmt::temporal::Pieces;
 use thiserror::Error;
 
-const DAY_MS: i64 = 86_400_000;
-/// The last millisecond of the year 9999: what lies further off is a number that somebody made up.
+use crate::cli::duration;
+
+/// Calculations use civil times, because jiff's timestamps end a day before the year 9999 does.
+const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
+/// The last millisecond of the year 9999.
 const LAST_MS: i64 = 253_402_300_799_999;
 
-/// A text that is no time.
+/// A text that is not a time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 #[error(
     "expected a time such as 2026-01-31, 2026-01-31T12:00:00 (UTC), 2026-01-31T12:00:00.5+02:00, or @ and milliseconds since 1970"
 )]
 pub(crate) struct TimeError;
 
-/// Milliseconds since 1970 as a date and time of day in UTC; a number that is no such time as it is.
+/// Formats milliseconds since 1970 in UTC. A number outside the years 1970 to 9999 is printed as it is.
 pub(crate) fn instant(timestamp: i64) -> String {
-    if !(0..=LAST_MS).contains(&timestamp) {
-        return timestamp.to_string();
+    match EPOCH.checked_add(SignedDuration::from_millis(timestamp)) {
+        Ok(time) if timestamp >= 0 => format!("{time:.3}Z"),
+        _ => timestamp.to_string(),
     }
-    let (year, month, day) = date(timestamp / DAY_MS);
-    let of_day = timestamp % DAY_MS;
-    let (hours, minutes, seconds) = (of_day / 3_600_000, of_day / 60_000 % 60, of_day / 1_000 % 60);
-    format!("{year:04}-{month:02}-{day:02}T{hours:02}:{minutes:02}:{seconds:02}.{:03}Z", of_day % 1_000)
 }
 
-/// Reads a time: milliseconds since 1970.
+/// Parses a time into milliseconds since 1970.
 ///
 /// # Errors
 /// [`TimeError`].
 pub(crate) fn milliseconds(text: &str) -> Result<i64, TimeError> {
-    if let Some(number) = text.strip_prefix('@') {
-        return number.parse().ok().filter(|ms| (0..=LAST_MS).contains(ms)).ok_or(TimeError);
-    }
-    let (day, time) = match text.split_once(['T', 't', ' ']) {
-        Some((day, time)) => (day, time),
-        None => (text, "00:00"),
+    let parsed = text.strip_prefix('@').map_or_else(|| parse(text), |number| number.parse().ok());
+    parsed.filter(|ms| (0..=LAST_MS).contains(ms)).ok_or(TimeError)
+}
+
+/// As [`milliseconds`], or an age: `2h`, `-2h`, `2h ago`, or rpk's `@-2h`.
+///
+/// # Errors
+/// [`TimeError`].
+pub(crate) fn time_or_age(text: &str) -> Result<i64, TimeError> {
+    let age = ["@-", "-"].iter().find_map(|prefix| text.strip_prefix(prefix)).or(text.strip_suffix(" ago"));
+    duration::parse(age.unwrap_or(text)).map(ago).or_else(|_| milliseconds(text))
+}
+
+/// The time `age` before now, in milliseconds since 1970.
+pub(crate) fn ago(age: Duration) -> i64 {
+    i64::try_from(UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(age).as_millis()).unwrap_or(LAST_MS)
+}
+
+fn parse(text: &str) -> Option<i64> {
+    // A fraction is one of a second, also where the seconds are omitted.
+    let text = match text.split_once('.') {
+        Some((whole, rest)) => format!("{whole}{}.{rest}", ":00".repeat(2 - whole.matches(':').count().min(2))),
+        None => text.to_owned(),
     };
-    let (clock, zone_minutes) = zone(time)?;
-    let ms = day_ms(day)? + clock_ms(clock)? - zone_minutes * 60_000;
-    if (0..=LAST_MS).contains(&ms) { Ok(ms) } else { Err(TimeError) }
-}
-
-/// A time of day, and how many minutes its zone is ahead of UTC.
-fn zone(time: &str) -> Result<(&str, i64), TimeError> {
-    if let Some(clock) = time.strip_suffix(['Z', 'z']) {
-        return Ok((clock, 0));
-    }
-    let Some(at) = time.rfind(['+', '-']) else { return Ok((time, 0)) };
-    let (clock, zone) = time.split_at(at);
-    let (hours, minutes) = zone[1..].split_once(':').unwrap_or((&zone[1..], "00"));
-    let minutes = digits(hours, 2, 0..=23)? * 60 + digits(minutes, 2, 0..=59)?;
-    Ok((clock, if zone.starts_with('-') { -minutes } else { minutes }))
-}
-
-fn day_ms(text: &str) -> Result<i64, TimeError> {
-    let mut parts = text.splitn(3, '-');
-    let mut part = |length, range| digits(parts.next().ok_or(TimeError)?, length, range);
-    let (year, month, day) = (part(4, 1970..=9999)?, part(2, 1..=12)?, part(2, 1..=31)?);
-    let of_years: i64 = (1970..year).map(days_of_year).sum();
-    let months = months(year);
-    let of_months: i64 = months.iter().zip(1..month).map(|(days, _)| days).sum();
-    let last = usize::try_from(month - 1).ok().and_then(|month| months.get(month)).ok_or(TimeError)?;
-    if day > *last { Err(TimeError) } else { Ok((of_years + of_months + day - 1) * DAY_MS) }
-}
-
-fn clock_ms(text: &str) -> Result<i64, TimeError> {
-    let (whole, fraction) = text.split_once('.').unwrap_or((text, "0"));
-    let mut parts = whole.splitn(3, ':');
-    let mut part = |last| digits(parts.next().unwrap_or("00"), 2, 0..=last);
-    let (hours, minutes, seconds) = (part(23)?, part(59)?, part(59)?);
-    let is_fraction = (1..=9).contains(&fraction.len()) && fraction.bytes().all(|byte| byte.is_ascii_digit());
-    let thousandths = format!("{fraction:0<3}");
-    let ms: i64 = thousandths.get(..3).and_then(|text| text.parse().ok()).filter(|_| is_fraction).ok_or(TimeError)?;
-    Ok(((hours * 60 + minutes) * 60 + seconds) * 1_000 + ms)
-}
-
-fn digits(text: &str, length: usize, range: std::ops::RangeInclusive<i64>) -> Result<i64, TimeError> {
-    let is_number = text.len() == length && text.bytes().all(|byte| byte.is_ascii_digit());
-    let number = text.parse().ok().filter(|number| is_number && range.contains(number));
-    number.ok_or(TimeError)
-}
-
-/// Year, month and day of a day since 1970, by the Gregorian calendar.
-fn date(mut day: i64) -> (i64, i64, i64) {
-    let mut year = 1970;
-    while day >= days_of_year(year) {
-        day -= days_of_year(year);
-        year += 1;
-    }
-    let mut month = 1;
-    for days in months(year) {
-        if day < days {
-            break;
-        }
-        day -= days;
-        month += 1;
-    }
-    (year, month, day + 1)
-}
-
-fn is_leap(year: i64) -> bool {
-    year % 4 == 0 && (year % 100 != 0 || year % 400 == 0)
-}
-
-fn days_of_year(year: i64) -> i64 {
-    if is_leap(year) { 366 } else { 365 }
-}
-
-fn months(year: i64) -> [i64; 12] {
-    let february = if is_leap(year) { 29 } else { 28 };
-    [31, february, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31]
+    let pieces = Pieces::parse(&text).ok()?;
+    let offset = match pieces.to_numeric_offset() {
+        Some(offset) => offset.seconds(),
+        // No time zone database is built in, and ignoring the zone would give a wrong time.
+        None if pieces.time_zone_annotation().is_some() => return None,
+        None => 0,
+    };
+    let local = pieces.date().to_datetime(pieces.time().unwrap_or(Time::midnight()));
+    i64::try_from((local.duration_since(EPOCH) - SignedDuration::from_secs(offset.into())).as_millis()).ok()
 }
 
 #[cfg(test)]

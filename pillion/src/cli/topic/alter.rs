@@ -8,7 +8,7 @@ use serde_json::json;
 use super::{ClusterFlags, assignment};
 use crate::cli::report::Report;
 
-/// Change settings of topics, or give them more partitions
+/// Change the settings of topics, or add partitions
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -16,22 +16,22 @@ Examples:
   pillion topic alter orders --unset retention.ms --partitions 6
   pillion topic alter prices --append cleanup.policy=compact --json")]
 pub(super) struct Alter {
-    /// Names of the topics
+    /// Topic names
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// A setting to make; may be repeated
+    /// Set a topic setting; can be repeated
     #[arg(short, long, value_name = "KEY=VALUE", value_parser = assignment)]
     set: Vec<(String, String)>,
-    /// A setting to take back, so that the broker's own holds; may be repeated
+    /// Remove a topic setting, so that the broker's default applies; can be repeated
     #[arg(short, long, value_name = "KEY")]
     unset: Vec<String>,
-    /// Values to add to a list such as cleanup.policy; may be repeated
+    /// Add values to a list setting such as cleanup.policy; can be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = assignment)]
     append: Vec<(String, String)>,
-    /// Values to take out of a list; may be repeated
+    /// Remove values from a list setting; can be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = assignment)]
     subtract: Vec<(String, String)>,
-    /// Partitions to have in the end, more than there are: keys go to other partitions afterwards
+    /// Increase the number of partitions to this total. Keys then map to different partitions
     #[arg(short, long, value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
     /// Print JSON

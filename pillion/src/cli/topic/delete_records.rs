@@ -7,19 +7,19 @@ use serde_json::json;
 use super::ClusterFlags;
 use crate::cli::report::Report;
 
-/// Delete the records of a topic below an offset
+/// Delete the records of a topic before an offset
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   pillion topic records delete orders --partition 0 --before 1200
   pillion topic records delete orders --before end --json")]
 pub(super) struct DeleteRecords {
-    /// Name of the topic
+    /// Topic name
     topic: String,
-    /// Partition; without it, all of them
+    /// Partition [default: all partitions]
     #[arg(short, long, value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
-    /// The first offset to keep; `end` deletes every record consumers can see
+    /// The first offset to keep; `end` deletes every record that consumers can see
     #[arg(long, value_name = "OFFSET", value_parser = before)]
     before: i64,
     /// Print JSON
@@ -48,7 +48,7 @@ impl DeleteRecords {
             match outcome.result {
                 Ok(start) => {
                     document["logStartOffset"] = start.into();
-                    report.done(&format!("{}-{} begins at {start}", self.topic, outcome.partition), document)?;
+                    report.done(&format!("{}-{} starts at offset {start}", self.topic, outcome.partition), document)?;
                 }
                 Err(error) => report.failed(document, error.to_string()),
             }

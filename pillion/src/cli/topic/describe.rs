@@ -10,14 +10,17 @@ use serde_json::json;
 use super::ClusterFlags;
 use crate::cli::text::{Table, escaped, or_dash, write_json};
 
-/// Show partitions, offsets and settings of topics
+/// Show the partitions, offsets and settings of topics
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   pillion topic describe orders
-  pillion topic describe orders payments --json")]
+  pillion topic describe orders payments --json
+
+The difference of the offsets is not a number of records: transaction markers, aborted records
+and compacted records have offsets too.")]
 pub(super) struct Describe {
-    /// Names of the topics
+    /// Topic names
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
     /// Print JSON
@@ -117,7 +120,7 @@ fn write_description(
     for (key, value) in settings {
         writeln!(out, "  {}={}", escaped(key), escaped(value))?;
     }
-    let mut table = Table::new([">PARTITION", ">LEADER", "REPLICAS", "IN SYNC", ">START", ">END"]);
+    let mut table = Table::new([">PARTITION", ">LEADER", "REPLICAS", "IN SYNC", ">START OFFSET", ">END OFFSET"]);
     partitions.iter().for_each(|partition| table.push(partition.row()));
     table.write(out)?;
     Ok(())

@@ -13,13 +13,14 @@ const ALIASES: [(&str, &str); 5] = [
 ];
 
 /// Variables that something else than the configuration reads.
-const OTHER_VARIABLES: [&str; 6] = [
+const OTHER_VARIABLES: [&str; 7] = [
     "PILLION_COMMAND",
     "PILLION_COMMAND_CONFIG",
     "PILLION_CONFIG",
     "PILLION_LOG",
     "PILLION_LOG_FORMAT",
     "PILLION_POSTGRES_BINARIES",
+    "PILLION_PROFILE",
 ];
 
 /// `PILLION_NUM_PARTITIONS` for `num.partitions`.

@@ -81,7 +81,7 @@ async fn a_fatal_error_follows_the_log_lines_before_it() -> Result<()> {
     command.args(["broker", "--set=ui.listen=127.0.0.1:0", "--listen", &taken.local_addr()?.to_string()]);
     let log = String::from_utf8(command.arg("--data-dir").arg(data.path()).output().await?.stderr)?;
     let last = log.lines().last().unwrap_or_default();
-    ensure!(log.contains("console on") && last.starts_with("pillion: the broker cannot start"), "{log}");
+    ensure!(log.contains("console on") && last.starts_with("pillion: cannot listen on"), "{log}");
     Ok(())
 }
 

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use crate::cli::text::milliseconds;
+use crate::cli::text::time_or_age;
 
 /// Where a group is to go on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,8 +31,8 @@ impl FromStr for Target {
             "current" => Ok(Self::Current),
             _ => match text.parse::<i64>() {
                 Ok(offset) if offset >= 0 => Ok(Self::At(offset)),
-                Ok(_) => Err("an offset is 0 or more; --shift-by goes back".to_owned()),
-                Err(_) => milliseconds(text).map(Self::Time).map_err(|_| {
+                Ok(_) => Err("an offset cannot be negative; use --shift-by to move back".to_owned()),
+                Err(_) => time_or_age(text).map(Self::Time).map_err(|_| {
                     "expected start, end, current, an offset, or a time such as 2026-01-31T12:00:00Z".to_owned()
                 }),
             },
@@ -46,7 +46,7 @@ pub(super) struct Log {
     pub(super) partition: i32,
     pub(super) start: i64,
     pub(super) end: i64,
-    /// The offset that a time stands for; `None` when no record is so young.
+    /// The offset that a time stands for; `None` when no record at or after this time.
     pub(super) at_time: Option<i64>,
 }
 
@@ -75,9 +75,9 @@ pub(super) fn planned(topic: &str, log: &Log, current: Option<i64>, target: &Tar
     };
     let offset = wanted.clamp(log.start, log.end.max(log.start));
     let note = match (target, wanted.cmp(&offset)) {
-        (_, std::cmp::Ordering::Less) => Some("the log starts here"),
-        (_, std::cmp::Ordering::Greater) => Some("the log ends here"),
-        (Target::Time(_), _) if log.at_time.is_none() => Some("no record is so young"),
+        (_, std::cmp::Ordering::Less) => Some("limited to the log start offset"),
+        (_, std::cmp::Ordering::Greater) => Some("limited to the log end offset"),
+        (Target::Time(_), _) if log.at_time.is_none() => Some("no record at or after this time"),
         _ => None,
     };
     Some(Planned { topic: topic.to_owned(), partition: log.partition, current, offset, note })
@@ -97,10 +97,10 @@ mod tests {
         assert_eq!(offset(None, Target::Start), Some((10, None)));
         assert_eq!(offset(None, Target::End), Some((20, None)));
         assert_eq!(offset(None, Target::At(20)), Some((20, None)));
-        assert_eq!(offset(None, Target::At(9)), Some((10, Some("the log starts here"))));
-        assert_eq!(offset(None, Target::At(21)), Some((20, Some("the log ends here"))));
+        assert_eq!(offset(None, Target::At(9)), Some((10, Some("limited to the log start offset"))));
+        assert_eq!(offset(None, Target::At(21)), Some((20, Some("limited to the log end offset"))));
         assert_eq!(offset(Some(12), Target::Shift(3)), Some((15, None)));
-        assert_eq!(offset(Some(12), Target::Shift(i64::MIN)), Some((10, Some("the log starts here"))));
+        assert_eq!(offset(Some(12), Target::Shift(i64::MIN)), Some((10, Some("limited to the log start offset"))));
         assert_eq!(offset(Some(12), Target::Current), Some((12, None)));
         assert_eq!(offset(None, Target::Time(0)), Some((15, None)));
     }
@@ -115,7 +115,7 @@ mod tests {
     fn a_time_after_the_last_record_is_the_end() {
         let log = Log { partition: 0, start: 0, end: 3, at_time: None };
         let planned = planned("t", &log, None, &Target::Time(1)).unwrap();
-        assert_eq!((planned.offset, planned.note), (3, Some("no record is so young")));
+        assert_eq!((planned.offset, planned.note), (3, Some("no record at or after this time")));
     }
 
     #[test]

@@ -27,11 +27,25 @@ fn a_time_may_leave_out_its_end_and_name_its_zone() {
         "2026-01-31T14:00+02:00",
         "2026-01-31T06:30-05:30",
         "2026-01-31T13:00+01",
+        "2026-01-31t12z",
+        "2026-01-31T12.0",
+        "2026-01-31T12:00.000Z",
+        "2026-01-31T13:00:00+0100",
     ] {
         assert_eq!(milliseconds(text), Ok(noon), "{text}");
     }
-    assert_eq!(milliseconds("2026-01-31"), Ok(noon - DAY_MS / 2));
+    assert_eq!(milliseconds("2026-01-31"), Ok(noon - 43_200_000));
     assert_eq!(milliseconds("2026-01-31T12:00:00.123456Z"), Ok(noon + 123));
+}
+
+#[test]
+fn an_age_is_a_time_before_now() {
+    let hours = Duration::from_secs(7_200);
+    for text in ["2h", "-2h", "2h ago", "@-2h", "PT2H"] {
+        let (before, parsed, after) = (ago(hours), time_or_age(text).unwrap(), ago(hours));
+        assert!((before..=after).contains(&parsed), "{text}");
+    }
+    assert_eq!((time_or_age("@5"), time_or_age("@-5"), time_or_age("5")), (Ok(5), Err(TimeError), Err(TimeError)));
 }
 
 #[test]
@@ -47,6 +61,7 @@ fn what_is_no_time_is_refused() {
         "@",
         "@-1",
         "1969-12-31",
+        "2026-01-31T12:00[Europe/Paris]",
     ] {
         assert_eq!(milliseconds(text), Err(TimeError), "{text}");
     }
