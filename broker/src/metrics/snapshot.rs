@@ -30,7 +30,7 @@ pub struct BrokerSnapshot {
     pub sync_failures: u64,
     /// Bytes written and not synced yet.
     pub unsynced_bytes: u64,
-    /// Records appended to any partition: produced ones, transaction markers, and what the broker keeps itself.
+    /// Records appended to any partition: produced ones and the broker's own. Transaction markers are not counted.
     pub appended_records: u64,
     /// Bytes of the batches they came in.
     pub appended_bytes: u64,

@@ -76,7 +76,10 @@ impl Partition {
         // A slow disk stays slow; a write that was only interrupted is followed by quick ones.
         let slow_until = if began.elapsed() > SLOW_WRITE { self.nanoseconds() + SLOW_FOR.as_nanos() as i64 } else { 0 };
         self.slow_until.store(slow_until, Ordering::Relaxed);
-        self.appended(state, batch.len() as u64, i64::from(header.record_count), now_ms, hurry);
+        let records = i64::from(header.record_count);
+        state.appended_records += records.unsigned_abs();
+        self.shared.metrics.appended_records.add(records.unsigned_abs());
+        self.appended(state, batch.len() as u64, records, now_ms, hurry);
         Ok(appended)
     }
 
@@ -90,9 +93,7 @@ impl Partition {
         hurry: Hurry,
     ) {
         self.room.store(state.log.room(), Ordering::Relaxed);
-        state.appended_records += records.unsigned_abs();
         state.appended_bytes += size;
-        self.shared.metrics.appended_records.add(records.unsigned_abs());
         self.shared.metrics.appended_bytes.add(size);
         state.unsynced_bytes += size;
         state.unsynced_records += records;
