@@ -6,6 +6,7 @@ use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use tokio::sync::watch;
 
 use crate::postgres::Lsn;
 use crate::progress::Reached;
@@ -24,7 +25,7 @@ pub enum State {
     WaitingForBroker,
     /// Publishing what is committed.
     Streaming,
-    /// Ended, or paused after a failure ([`Status::pause`]).
+    /// Ended, paused after a failure ([`Status::pause`]), or suspended ([`Status::suspend`]).
     Stopped,
 }
 
@@ -111,6 +112,7 @@ struct Shared {
     failures: AtomicU64,
     condition: Mutex<(State, Option<String>)>,
     pause: Mutex<Option<Pause>>,
+    suspended_since_ms: watch::Sender<Option<i64>>,
 }
 
 impl Status {
@@ -158,6 +160,30 @@ impl Status {
     /// The number of payloads that `table.expand.json.payload` could not expand.
     pub fn unexpanded_payloads(&self) -> u64 {
         self.shared.unexpanded_payloads.load(Ordering::Relaxed)
+    }
+
+    /// Asks a connector that was started by [`Connector::run_on_thread`](crate::Connector::run_on_thread) to stop
+    /// publishing until [`resume`](Self::resume). It stops as it does at shutdown and releases its slot, so a standby
+    /// may take over. Its state is [`State::Stopped`] once it has done so. The request is not stored anywhere.
+    pub fn suspend(&self) {
+        self.shared.suspended_since_ms.send_modify(|since_ms| *since_ms = since_ms.or(Some(now_ms())));
+    }
+
+    /// Lets a suspended connector continue after the last row that it published.
+    pub fn resume(&self) {
+        self.shared.suspended_since_ms.send_replace(None);
+    }
+
+    /// The time of the [`suspend`](Self::suspend) request that is in effect, in milliseconds since the Unix epoch.
+    pub fn suspended_since_ms(&self) -> Option<i64> {
+        *self.shared.suspended_since_ms.borrow()
+    }
+
+    /// Waits until a suspension is in effect, or until none is.
+    pub(crate) async fn until_suspended(&self, is_suspended: bool) {
+        let mut changes = self.shared.suspended_since_ms.subscribe();
+        // `self` keeps the sender alive, so the wait cannot fail.
+        let _ = changes.wait_for(|since_ms| since_ms.is_some() == is_suspended).await;
     }
 
     pub(crate) fn add_unexpanded_payload(&self) {

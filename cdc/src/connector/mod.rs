@@ -53,7 +53,7 @@ impl Connector {
 
     /// [`run`](Self::run) on a thread of its own, with an event loop of its own: hundreds of wake-ups a second fewer
     /// while a backlog is drained (see `pace`). Dropping the future cancels it and waits for nothing. With
-    /// `on.failure=pause` it retries instead of returning an error.
+    /// `on.failure=pause` it retries instead of returning an error. [`Status::suspend`](crate::Status::suspend) interrupts it.
     ///
     /// # Errors
     /// As [`run`](Self::run), and [`ConnectorError::Thread`].

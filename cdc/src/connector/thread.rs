@@ -4,6 +4,7 @@
 //! a thread that nobody else shares may rest between two looks at its sockets ([`crate::postgres::pace`]).
 
 mod pause;
+mod suspension;
 
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
@@ -17,6 +18,11 @@ use crate::postgres::pace;
 
 /// [`Connector::run_on_thread`].
 pub(super) async fn run(config: ConnectorConfig, cancelled: CancellationToken) -> Result<(), ConnectorError> {
+    suspension::supervise(config, cancelled).await
+}
+
+/// Runs the connector until it is cancelled, or until it fails with `on.failure=stop`.
+async fn run_until_ended(config: ConnectorConfig, cancelled: CancellationToken) -> Result<(), ConnectorError> {
     match config.on_failure {
         OnFailure::Stop => attempt(config, &cancelled).await,
         OnFailure::Pause => Box::pin(pause::supervise(config, cancelled)).await,

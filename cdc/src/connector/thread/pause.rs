@@ -128,7 +128,7 @@ async fn watch_for_recovery(config: &ConnectorConfig, failure: &mut Option<Failu
 }
 
 /// Keeps the lag and WAL metrics current: a paused connector's slot retains more and more WAL.
-async fn refresh_slot_status(config: &ConnectorConfig) {
+pub(super) async fn refresh_slot_status(config: &ConnectorConfig) {
     if config.source_options.mode == SourceMode::Polling {
         return;
     }
@@ -144,7 +144,7 @@ async fn refresh_slot_status(config: &ConnectorConfig) {
 
 /// A retry is not a new start. The operator allowed these for the situation at the start, and applying them to a later
 /// one would skip rows silently.
-fn revoke_used_permissions(config: &mut ConnectorConfig) {
+pub(super) fn revoke_used_permissions(config: &mut ConnectorConfig) {
     let seen = config.status.snapshot();
     if seen.sessions > 0 {
         (config.adopt_slot, config.accept_timeline) = (false, false);

@@ -1,0 +1,59 @@
+//! A pause that an operator requests ([`Status::suspend`](crate::Status::suspend)).
+//!
+//! Suspending is a clean shutdown and resuming is a start, so the progress record and the slot keep a row from being
+//! lost or repeated, as they do across a restart of the process.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use tokio_util::sync::CancellationToken;
+
+use super::pause::{refresh_slot_status, revoke_used_permissions};
+use crate::causes;
+use crate::config::ConnectorConfig;
+use crate::connector::error::ConnectorError;
+use crate::status::State;
+
+/// The interval at which a suspended connector updates its lag and WAL metrics.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Runs the connector whenever it is not suspended, until it is cancelled or fails.
+pub(super) async fn supervise(mut config: ConnectorConfig, cancelled: CancellationToken) -> Result<(), ConnectorError> {
+    let status = config.status.clone();
+    loop {
+        let stop = cancelled.child_token();
+        let mut running = Box::pin(super::run_until_ended(config.clone(), stop.clone()));
+        tokio::select! {
+            outcome = &mut running => return outcome,
+            () = status.until_suspended(true) => stop.cancel(),
+        }
+        if let Err(error) = running.await {
+            // If the cause persists, it recurs after resuming, and `on.failure` applies then.
+            tracing::warn!(reason = causes::text(&error), "the connector did not stop cleanly");
+        }
+        status.set_resumed();
+        status.set_state(State::Stopped);
+        tracing::warn!("the connector is paused on request; it publishes nothing until it is resumed");
+        tokio::select! {
+            biased;
+            () = cancelled.cancelled() => return Ok(()),
+            () = status.until_suspended(false) => {}
+            never = keep_metrics_current(&config) => match never {},
+        }
+        tracing::info!("the connector is resuming on request");
+        status.set_state(State::Starting);
+        let permissions = (config.adopt_slot, config.accept_timeline);
+        revoke_used_permissions(&mut config);
+        // Until something is committed, the start that these allowed has left no progress to continue from.
+        if status.snapshot().commits == 0 {
+            (config.adopt_slot, config.accept_timeline) = permissions;
+        }
+    }
+}
+
+async fn keep_metrics_current(config: &ConnectorConfig) -> Infallible {
+    loop {
+        refresh_slot_status(config).await;
+        tokio::time::sleep(REFRESH_INTERVAL).await;
+    }
+}
