@@ -2,36 +2,42 @@
 
 import { broker } from "./broker.js";
 import { connector, connectors } from "./connectors.js";
-import { h, setText } from "./dom.js";
+import { h, heading, setText } from "./dom.js";
 import { group, groups } from "./groups.js";
 import { message, messages } from "./messages.js";
 import { overview } from "./overview.js";
 import { saga, sagas } from "./sagas.js";
 import { Refusal, fetchJson } from "./server.js";
-import { topic, topics } from "./topics.js";
+import { topicConfiguration, topicConsumers, topicPartitions } from "./topic.js";
+import { topics } from "./topics.js";
+import { traces } from "./traces.js";
+import { trace } from "./waterfall.js";
 
 const main = document.getElementById("view");
 const [ready, lost, keys] = ["ready", "lost", "keys"].map((id) => document.getElementById(id));
 
 // What the first answer says of what may be done here.
-export const settings = { allowWrites: false, traceUrl: null };
+export const settings = { allowWrites: false, traceUrl: null, hasTraces: false };
 
 function find([name = "", ...rest], query) {
   const one = rest[0];
   if (name === "") return ["overview", overview()];
-  if (name === "topics") return ["topics", topics(query)];
-  if (name === "topic" && one != null && rest[1] === "messages") return ["topics", messages(one, query, settings)];
+  if (name === "topics") return ["topics", topics(query, settings)];
+  if (name === "topic" && rest[1] === "consumers") return ["topics", topicConsumers(one, settings)];
+  if (name === "topic" && rest[1] === "partitions") return ["topics", topicPartitions(one, settings)];
+  if (name === "topic" && rest[1] === "configuration") return ["topics", topicConfiguration(one, settings)];
   if (name === "topic" && one != null && rest[1] === "message") return ["topics", message(one, rest[2], rest[3], settings)];
-  if (name === "topic" && one != null) return ["topics", topic(one)];
+  if (name === "topic" && one != null) return ["topics", messages(one, query, settings)];
   if (name === "groups") return ["groups", groups(query)];
-  if (name === "group" && one != null) return ["groups", group(one)];
+  if (name === "group" && one != null) return ["groups", group(one, settings)];
   if (name === "connectors") return ["connectors", connectors()];
   if (name === "connector" && one != null) return ["connectors", connector(one, settings)];
+  if (name === "traces") return ["traces", one ? trace(one, query) : traces(query)];
   if (name === "sagas") return ["sagas", sagas(query, settings)];
   if (name === "saga" && one != null) return ["sagas", saga(one, settings)];
   if (name === "broker") return ["broker", broker()];
-  const element = h("div", {}, h("h1", {}, "There is no such view"), h("p", { class: "empty" }, h("a", { href: "#/" }, "To the overview")));
-  return ["", { title: "Nothing here", element, update: async () => {}, every: null }];
+  const element = h("div", {}, heading("Page not found"), h("p", { class: "empty" }, h("a", { href: "#/" }, "Go to the overview")));
+  return ["", { title: "Page not found", element, update: async () => {}, every: null }];
 }
 
 let [view, timer, turn] = [null, null, 0];
@@ -76,12 +82,13 @@ async function tick() {
     else if (error instanceof TypeError) {
       lost.hidden = false;
       ready.dataset.state = "";
-      setText(ready, "no answer");
+      setText(ready, "Not responding");
     }
     else { console.error(error); refuse(current.element, `This view failed: ${error.message}`); }
   }
   if (mine !== turn) return;
   main.dataset.state = "shown";
+  clearTimeout(timer);
   if (current.every) timer = setTimeout(tick, document.hidden ? 30_000 : current.every);
 }
 
@@ -95,11 +102,11 @@ async function look() {
   const response = await fetch("readyz");
   const { ready: isReady, reasons } = await response.json();
   ready.dataset.state = isReady ? "yes" : "no";
-  setText(ready, isReady ? "ready" : `not ready: ${reasons[0].part}`);
+  setText(ready, isReady ? "Ready" : `Not ready: ${reasons[0].part}`);
   ready.title = isReady ? "" : reasons.map((reason) => `${reason.part}: ${reason.reason}`).join("\n");
 }
 
-const places = { o: "#/", t: "#/topics", g: "#/groups", c: "#/connectors", s: "#/sagas", b: "#/broker" };
+const places = { o: "#/", t: "#/topics", g: "#/groups", c: "#/connectors", r: "#/traces", s: "#/sagas", b: "#/broker" };
 
 function press(event) {
   const isTyping = event.target.closest?.("input, textarea, select, dialog[open]");
@@ -123,4 +130,11 @@ addEventListener("keydown", press);
 document.addEventListener("visibilitychange", () => { if (!document.hidden) tick(); });
 document.getElementById("help").addEventListener("click", () => keys.showModal());
 
-fetchJson("api/overview").then((seen) => Object.assign(settings, seen.settings), () => {}).finally(route);
+// The trace receiver redirects /traces/ID#SPAN to ?trace=ID#SPAN.
+const redirected = new URLSearchParams(location.search).get("trace");
+if (redirected) {
+  const span = location.hash.length > 1 ? `?span=${location.hash.slice(1)}` : "";
+  history.replaceState(null, "", `${location.pathname}#/traces/${encodeURIComponent(redirected)}${span}`);
+}
+
+fetchJson("api/overview").then((seen) => Object.assign(settings, seen.settings, { hasTraces: seen.hasTraces }), () => {}).finally(route);

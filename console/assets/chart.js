@@ -1,57 +1,60 @@
-// Curves over the last hour: one or two lines, the newest value, the largest, and what is under the pointer.
+// Time series with axes: one or two lines, and a legend with the latest value or the one under the pointer.
 
-import { h, setText } from "./dom.js";
+import { h, setText, svg } from "./dom.js";
 import { clock } from "./format.js";
 
-const [WIDTH, HEIGHT] = [300, 84];
-const svg = (tag, attributes) => {
-  const element = document.createElementNS("http://www.w3.org/2000/svg", tag);
-  for (const [name, value] of Object.entries(attributes)) element.setAttribute(name, value);
-  return element;
-};
+// The smallest round number that is at least `value` and has a round half. `base` is 1024 for bytes.
+export function axisMaximum(value, base = 1000) {
+  const unit = base ** Math.max(0, Math.floor(Math.log(Math.max(value, 1)) / Math.log(base)));
+  return unit * [1, 2, 4, 6, 8, 10, 20, 40, 60, 80, 100, 200, 400, 600, 800, base].find((step) => step * unit >= Math.max(value, 2));
+}
 
-export class Chart {
-  constructor(title, names, format) {
-    Object.assign(this, { names, format, points: [] });
-    this.now = h("span");
-    this.curves = names.map((_, place) => svg("path", { class: place ? "curve second" : "curve" }));
-    this.picture = svg("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", role: "img", "aria-label": title });
-    this.picture.append(svg("line", { class: "base", x1: 0, x2: WIDTH, y1: HEIGHT, y2: HEIGHT }), ...this.curves);
-    [this.from, this.top, this.to] = [h("span"), h("span"), h("span")];
-    this.element = h("figure", {},
-      h("figcaption", {}, h("b", {}, title), this.now), this.picture,
-      h("div", { class: "axis" }, this.from, this.top, this.to));
-    this.picture.addEventListener("pointermove", (event) => this.point(event));
-    this.picture.addEventListener("pointerleave", () => this.say(this.points.at(-1)));
+// A plot area with labelled axes.
+export class Axes {
+  constructor(...content) {
+    [this.y, this.x] = [h("div", { class: "y-axis" }), h("div", { class: "x-axis" })];
+    this.plot = h("div", { class: "plot" }, content);
+    this.element = h("div", { class: "frame" }, this.y, this.plot, this.x);
   }
 
-  // Points: [[ms, value, …], …], oldest first; a missing value is a gap.
+  update(firstMs, lastMs, top, format) {
+    const labels = (text) => [0, 0.5, 1].map((share) => h("span", {}, text(share)));
+    this.y.replaceChildren(...labels((share) => (share ? format(top * share).replace(/\.0+\b/, "") : "0")));
+    this.x.replaceChildren(...labels((share) => clock(firstMs + (lastMs - firstMs) * share, lastMs - firstMs < 600_000)));
+  }
+}
+
+export class Chart {
+  constructor(title, names, format, base = 1000) {
+    Object.assign(this, { names, format, base, points: [] });
+    const paths = (kind) => names.map((_, index) => svg("path", { class: index ? `${kind} second` : kind }));
+    [this.legend, this.hint, this.areas, this.curves] = [h("span"), h("p"), paths("area"), paths("curve")];
+    this.picture = svg("svg", { viewBox: "0 0 100 100", preserveAspectRatio: "none", role: "img", "aria-label": title }, this.areas, this.curves);
+    this.axes = new Axes(this.hint, this.picture);
+    this.element = h("figure", {}, h("figcaption", {}, h("b", {}, title), this.legend), this.axes.element);
+    this.picture.addEventListener("pointermove", (event) => this.point(event));
+    this.picture.addEventListener("pointerleave", () => this.describe(this.points.at(-1)));
+  }
+
+  // `points` is [[ms, value, …], …], oldest first. A missing value is a gap.
   update(points) {
     this.points = points;
-    if (points.length < 2) {
-      setText(this.now, "");
-      setText(this.top, "a curve needs a few seconds");
-      return;
-    }
-    const [first, last] = [points[0][0], points.at(-1)[0]];
-    const largest = Math.max(...points.flatMap((point) => point.slice(1).filter((value) => value != null)), 0);
-    const scale = largest || 1;
-    this.curves.forEach((curve, place) => {
-      let pen = "M";
-      const steps = points.map((point) => {
-        const value = point[place + 1];
-        if (value == null) { pen = "M"; return ""; }
-        const x = (WIDTH * (point[0] - first)) / (last - first || 1);
-        const step = `${pen}${x.toFixed(1)} ${(HEIGHT - 2 - (HEIGHT - 6) * (value / scale)).toFixed(1)}`;
-        pen = "L";
-        return step;
-      });
-      curve.setAttribute("d", steps.join("") || "M0 0");
+    setText(this.hint, points.length < 2 ? "Collecting data…" : "");
+    const last = points.at(-1)?.[0] ?? Date.now();
+    const first = points.length < 2 ? last - 10_000 : points[0][0];
+    const top = axisMaximum(Math.max(0, ...points.flatMap((point) => point.slice(1).map((value) => value ?? 0))), this.base);
+    this.axes.update(first, last, top, this.format);
+    this.curves.forEach((curve, index) => {
+      const runs = [[]];
+      for (const point of points) {
+        if (point[index + 1] == null) runs.push([]);
+        else runs.at(-1).push([(100 * (point[0] - first)) / (last - first || 1), 100 - (100 * point[index + 1]) / top].map((value) => value.toFixed(2)));
+      }
+      const path = (close) => runs.filter((run) => run.length).map((run) => `M${run.join("L")}${close(run)}`).join("") || "M0 0";
+      curve.setAttribute("d", path(() => ""));
+      this.areas[index].setAttribute("d", path((run) => `V100H${run[0][0]}Z`));
     });
-    setText(this.from, clock(first));
-    setText(this.top, `highest ${this.format(largest)}`);
-    setText(this.to, clock(last));
-    if (!this.picture.matches(":hover")) this.say(points.at(-1));
+    if (!this.picture.matches(":hover")) this.describe(points.at(-1));
   }
 
   point(event) {
@@ -60,18 +63,17 @@ export class Chart {
     const [first, last] = [this.points[0][0], this.points.at(-1)[0]];
     const at = first + ((last - first) * (event.clientX - box.left)) / box.width;
     const nearest = this.points.reduce((best, point) => (Math.abs(point[0] - at) < Math.abs(best[0] - at) ? point : best));
-    this.say(nearest, clock(nearest[0]));
+    this.describe(nearest, clock(nearest[0], true));
   }
 
-  say(point, at) {
+  describe(point, at) {
     if (!point) return;
-    const parts = this.names.map((name, place) =>
-      h("span", { class: place ? "key second" : "key" }, `${name} ${this.format(point[place + 1])} `));
-    this.now.replaceChildren(...parts, at ? ` at ${at}` : "");
+    const parts = this.names.map((name, index) => h("span", { class: index ? "key second" : "key" }, `${name} ${this.format(point[index + 1])}`));
+    this.legend.replaceChildren(at ?? "", ...parts);
   }
 }
 
-// From counters to rates: one value for each step between two samples; none where the process began anew.
+// Turns counters into rates: one value for each pair of samples, and none where a counter was reset.
 export function rates(samples, ...counters) {
   return samples.slice(1).map((sample, place) => {
     const before = samples[place];

@@ -2,10 +2,11 @@
 
 import { Chart, rates } from "./chart.js";
 import { deadLetters } from "./deadletters.js";
-import { Tiles, facts, h, setText } from "./dom.js";
+import { button, openForm, readOnly } from "./dialog.js";
+import { Tiles, facts, h, heading, link, setText } from "./dom.js";
 import { bytes, count, duration, rate, several, stateOf, time } from "./format.js";
 import { connectorTable } from "./overview.js";
-import { Refusal, fetchJson } from "./server.js";
+import { Refusal, fetchJson, post, refresh } from "./server.js";
 
 const ASK_AGAIN = 10_000;
 
@@ -14,39 +15,47 @@ export function connectors() {
   async function update() {
     table.update((await fetchJson("api/connectors")).connectors);
   }
-  return { title: "Outbox", element: h("div", {}, h("h1", {}, "Outbox connectors"), table.element), update, every: 2_000 };
+  return { title: "Outbox", element: h("div", {}, heading("Outbox connectors"), table.element), update, every: 2_000 };
 }
 
 export function connector(name, settings) {
-  const tiles = new Tiles(["State", "Published", "Behind", "WAL kept", "Dead letters", "Sessions"]);
+  const tiles = new Tiles(["State", "Published", "Lag", "Retained WAL", "Dead letters", "Sessions"]);
   const charts = h("div", { class: "charts" });
-  const published = new Chart("Published", ["events/s"], rate);
-  const lag = new Chart("Behind", ["WAL not confirmed"], bytes);
-  const kept = new Chart("WAL kept for the slot", ["kept"], bytes);
+  const published = new Chart("Published", ["Events/s"], rate);
+  const lag = new Chart("Lag", ["Unconfirmed WAL"], bytes, 1024);
+  const kept = new Chart("Retained WAL", ["Slot"], bytes, 1024);
   const [notice, parts] = [h("p", { class: "notice bad", hidden: true }), h("div", { class: "columns" })];
   const letters = deadLetters(name, settings);
-  const element = h("div", {}, h("h1", {}, name), notice, tiles.element,
-    charts, h("h2", {}, "As Postgres sees it"), parts, h("h2", {}, "Dead letters"), letters.element);
+  const pause = button("Pause", () => openPauseForm(name));
+  const resume = button("Resume", () => openResumeForm(name), "main");
+  pause.hidden = resume.hidden = true;
+  const actions = settings.allowWrites ? h("div", { class: "actions" }, pause, resume) : readOnly();
+  const element = h("div", {}, heading(name, { parent: link("Outbox connectors", "connectors"), actions }), notice, tiles.element,
+    charts, parts, h("h2", {}, "Dead letters"), letters.element);
   const own = [];
   let [health, asked] = [null, -Infinity];
 
   async function update() {
     const [all, samples] = await Promise.all([fetchJson("api/connectors"), fetchJson("api/history")]);
     const seen = all.connectors.find((one) => one.name === name);
-    if (!seen) throw new Refusal(404, "There is no connector of this name.");
+    if (!seen) throw new Refusal(404, "The connector does not exist.");
     const [state, kind] = stateOf(seen);
     // One that polls keeps no WAL: what is behind are rows of the table.
     if (!charts.firstChild) charts.append(published.element, ...(seen.isPolling ? [] : [lag.element, kept.element]));
     const waiting = health?.polling?.rowsWaiting;
-    const problem = seen.paused ? `Paused since ${time(seen.paused.sinceMs)}, and being retried: ${seen.paused.reason}` : seen.lastError;
+    const isSuspended = seen.suspendedSinceMs != null;
+    [pause.hidden, resume.hidden] = [isSuspended, !isSuspended];
+    const failure = seen.paused ? `Failed at ${time(seen.paused.sinceMs)} and is being retried: ${seen.paused.reason}` : seen.lastError;
+    const problem = isSuspended ? `Paused since ${time(seen.suspendedSinceMs)}. New events wait in PostgreSQL until the connector is resumed.` : failure;
+    notice.classList.toggle("bad", !isSuspended);
     notice.hidden = !problem;
     setText(notice, problem ?? "");
     tiles.set("State", state, seen.paused ? several(seen.paused.attempts, "failed attempt") : "", kind);
     tiles.set("Published", count(seen.published), `in ${several(seen.transactions, "transaction")}`);
-    tiles.set("Behind", seen.lagMs > 0 ? duration(seen.lagMs / 1000) : "0 s",
+    tiles.set("Lag", seen.lagMs > 0 ? duration(seen.lagMs / 1000) : "0 s",
       !seen.isPolling ? `${bytes(seen.lagBytes)} of WAL` : waiting == null ? "" : `${several(waiting, "row")} waiting`);
-    tiles.set("WAL kept", seen.isPolling ? "none" : bytes(seen.retainedBytes), seen.isPolling ? "it polls the table" : limit(health?.slot));
-    tiles.set("Dead letters", count(seen.deadLetters), seen.skipped ? `${count(seen.skipped)} skipped` : "since the start", seen.deadLetters ? "warn" : "");
+    tiles.set("Retained WAL", seen.isPolling ? "none" : bytes(seen.retainedBytes), seen.isPolling ? "polling mode" : limit(health?.slot));
+    tiles.set("Dead letters", count(seen.deadLetters), seen.skipped ? `${count(seen.skipped)} skipped` : "since startup", seen.deadLetters ? "warn" : "");
     tiles.set("Sessions", count(seen.sessions), seen.sessions > 1 ? several(seen.sessions - 1, "reconnection") : "");
     own.push({ atMs: Date.now(), ...seen });
     if (own.length > 900) own.shift();
@@ -66,29 +75,39 @@ export function connector(name, settings) {
   return { title: name, element, update, every: 2_000 };
 }
 
-const limit = (slot) => (slot == null ? "" : slot.retainedBytesMax == null ? "without a limit" : `of ${bytes(slot.retainedBytesMax)} at most`);
+const limit = (slot) => (slot == null ? "" : slot.retainedBytesMax == null ? "no limit" : `limit ${bytes(slot.retainedBytesMax)}`);
+
+function openPauseForm(name) {
+  const text = "The connector stops publishing until you resume it or restart pillion, and PostgreSQL keeps the unpublished events. A standby in another process takes over unless it is paused too.";
+  openForm({ title: `Pause ${name}`, content: h("p", {}, text), action: "Pause connector", submit: () => post("api/connector/pause", { name }).then(() => { refresh(); }) });
+}
+
+function openResumeForm(name) {
+  const text = "The connector continues after the last event that it published.";
+  openForm({ title: `Resume ${name}`, content: h("p", {}, text), action: "Resume connector", submit: () => post("api/connector/resume", { name }).then(() => { refresh(); }) });
+}
 
 function sections(seen) {
   const { health } = seen;
-  const section = (title, ...content) => h("section", {}, h("h2", {}, title), ...content);
+  const section = (title, ...content) => h("section", { class: "card" }, h("h2", {}, title), ...content);
   const source = section("Source", facts([
     ["Database", seen.database], ["Tables", seen.tableNames.join(", ")], ["Publication", seen.isPolling ? null : seen.publication],
-    ["Last event", seen.lastEventId], ["Committed", seen.lastCommitMs ? time(seen.lastCommitMs) : null],
+    ["Last event", seen.lastEventId], ["Last commit", seen.lastCommitMs ? time(seen.lastCommitMs) : null],
   ]));
-  if (health.error) return [source, section("Postgres", h("p", { class: "notice bad" }, health.error))];
+  if (health.error) return [source, section("PostgreSQL", h("p", { class: "notice bad" }, health.error))];
   const slot = health.polling
     ? facts([
-      ["Polled as", seen.slotName], ["By", health.polling.holder ?? "nobody"],
-      ["Rows not published yet", health.polling.rowsWaiting ?? "not known"],
+      ["Name", seen.slotName], ["Held by", health.polling.holder ?? "no process"],
+      ["Unpublished rows", health.polling.rowsWaiting ?? "unknown"],
     ])
     : health.slot
     ? facts([
-      ["Slot", seen.slotName], ["Held by", health.slot.holder ?? "nobody"], ["Its WAL is", health.slot.isLost ? "lost: pillion doctor says how to go on" : health.slot.walStatus],
-      ["Confirmed", `${health.slot.confirmedLsn} of ${health.serverLsn}`], ["WAL kept", `${bytes(health.slot.retainedBytes)}, ${limit(health.slot)}`],
+      ["Slot", seen.slotName], ["Held by", health.slot.holder ?? "no process"], ["WAL status", health.slot.isLost ? "lost; run pillion doctor for the recovery steps" : health.slot.walStatus],
+      ["Confirmed LSN", health.slot.confirmedLsn], ["Server LSN", health.serverLsn], ["Retained WAL", `${bytes(health.slot.retainedBytes)}, ${limit(health.slot)}`],
     ])
-    : h("p", { class: "notice bad" }, `Replication slot ${seen.slotName} does not exist: run pillion outbox init.`);
+    : h("p", { class: "notice bad" }, `Replication slot ${seen.slotName} does not exist. Run pillion outbox init.`);
   const tables = health.tables.length
-    ? facts(health.tables.map((table) => [table.name, `${table.rows == null ? "not analysed yet" : `about ${several(table.rows, "row")}`}, ${bytes(table.bytes)}`]))
+    ? facts(health.tables.map((table) => [table.name, `${table.rows == null ? "no row estimate yet" : `about ${several(table.rows, "row")}`}, ${bytes(table.bytes)}`]))
     : h("p", { class: "empty" }, "None of the outbox tables exists.");
   return [source, section(health.polling ? "Polling" : "Replication slot", slot), section("Tables", tables)];
 }

@@ -1,11 +1,16 @@
 // Elements, and tables that change without being made anew. Text reaches the page as text only: payloads are hostile.
 
-export function h(tag, attributes = {}, ...children) {
-  const element = document.createElement(tag);
+export const h = (tag, attributes = {}, ...children) => fill(document.createElement(tag), attributes, children);
+
+export const svg = (tag, attributes = {}, ...children) => fill(document.createElementNS("http://www.w3.org/2000/svg", tag), attributes, children);
+
+function fill(element, attributes, children) {
   for (const [name, value] of Object.entries(attributes)) {
     if (value == null || value === false) continue;
     if (name.startsWith("on")) element.addEventListener(name.slice(2), value);
     else if (name === "value") element.value = value;
+    // The content security policy forbids style attributes, but not the CSS object model.
+    else if (name === "style") for (const [property, text] of Object.entries(value)) element.style.setProperty(property, text);
     else element.setAttribute(name, value === true ? "" : value);
   }
   element.append(...children.flat().filter((child) => child != null && child !== false));
@@ -16,13 +21,23 @@ export function setText(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
-export const link = (text, ...path) => h("a", { href: "#/" + path.map(encodeURIComponent).join("/") }, text);
+export const href = (...path) => "#/" + path.map(encodeURIComponent).join("/");
+
+export const link = (text, ...path) => h("a", { href: href(...path) }, text);
+
+// A view's title, with a link to its parent above it and actions beside it.
+export function heading(title, { parent, actions } = {}) {
+  parent?.classList.add("crumb");
+  return h("div", { class: "heading" }, h("div", {}, parent, title instanceof Node ? title : h("h1", {}, title)), actions);
+}
+
+export const stats = (pairs) => h("p", { class: "stats" }, pairs.filter(([, value]) => value).map(([name, value]) => h("span", {}, `${name} `, h("b", {}, value))));
 
 export const tag = (text, kind = "") => h("span", { class: `tag ${kind}` }, text);
 
 // A page elsewhere. Nothing but http: the address comes from a setting, the id from a record.
 export function outside(text, url) {
-  return /^https?:\/\//.test(url) ? h("a", { href: url, target: "_blank", rel: "noopener noreferrer" }, text) : document.createTextNode(text);
+  return /^https?:\/\//.test(url) ? h("a", { href: url, target: "_blank", rel: "noopener noreferrer" }, text) : h("span", {}, text);
 }
 
 export function facts(pairs) {
@@ -33,12 +48,13 @@ export function facts(pairs) {
   return list;
 }
 
-// Columns: { title, text(row), node(row), class }. A node is made with its row; a text is set whenever it changes.
+// Columns: { title, hint, text(row), node(row), class }. A node is made with its row; a text is set whenever it changes.
+// With `details(row)`, a click on a row shows that element under it.
 export class Table {
-  constructor(columns, { key, empty, label }) {
-    Object.assign(this, { columns, key, rows: new Map() });
+  constructor(columns, { key, empty, label, details }) {
+    Object.assign(this, { columns, key, details, rows: new Map(), highlightsNewRows: false });
     this.body = h("tbody");
-    const head = h("tr", {}, columns.map((column) => h("th", { class: column.class, scope: "col" }, column.title)));
+    const head = h("tr", {}, details && h("th", { class: "toggle", "aria-label": "Details" }), columns.map((column) => h("th", { class: column.class, scope: "col", title: column.hint }, column.title)));
     this.frame = h("div", { class: "scroll", tabindex: "0", role: "region", "aria-label": label }, h("table", {}, h("thead", {}, head), this.body));
     this.empty = h("p", { class: "empty" }, empty);
     this.element = h("div", {}, this.frame, this.empty);
@@ -60,23 +76,46 @@ export class Table {
         if (text) setText(cell, text(row) ?? "–");
         if (update) update(cell, row);
       });
-      if (known.element === place) place = place.nextSibling;
-      else this.body.insertBefore(known.element, place);
+      for (const element of [known.element, known.details].filter(Boolean)) {
+        if (element === place) place = place.nextSibling;
+        else this.body.insertBefore(element, place);
+      }
     }
-    for (const [key, { element }] of this.rows) if (kept.get(key)?.element !== element) element.remove();
+    for (const [key, known] of this.rows) {
+      if (kept.get(key) === known) continue;
+      known.element.remove();
+      known.details?.remove();
+    }
     this.rows = kept;
   }
 
   make(row) {
     const cells = this.columns.map((column) => h("td", { class: column.class }, column.node ? column.node(row) : null));
-    return { element: h("tr", {}, cells), cells };
+    const known = { element: h("tr", { class: this.highlightsNewRows && "fresh" }, cells), cells, details: null };
+    if (this.details) this.makeExpandable(known, row);
+    return known;
+  }
+
+  makeExpandable(known, row) {
+    const chevron = h("button", { type: "button", class: "chevron", "aria-label": "Details", "aria-expanded": "false" });
+    known.element.prepend(h("td", { class: "toggle" }, chevron));
+    known.element.classList.add("expandable");
+    known.element.addEventListener("click", (event) => {
+      if (event.target.closest("a")) return;
+      const isOpen = known.element.classList.toggle("open");
+      chevron.setAttribute("aria-expanded", String(isOpen));
+      known.details?.remove();
+      const visibleColumns = [...known.element.cells].filter((cell) => cell.offsetParent).length;
+      known.details = isOpen ? h("tr", { class: "details" }, h("td", { colspan: visibleColumns }, this.details(row))) : null;
+      if (isOpen) known.element.after(known.details);
+    });
   }
 }
 
 export class Tiles {
   constructor(titles) {
     this.tiles = new Map(titles.map((title) => [title, { value: h("b", {}, "–"), note: h("i") }]));
-    this.element = h("div", { class: "tiles" }, titles.map((title) =>
+    this.element = h("div", { class: "tiles", style: { "--count": Math.min(titles.length, 6) } }, titles.map((title) =>
       h("div", { class: "tile" }, h("span", {}, title), this.tiles.get(title).value, this.tiles.get(title).note)));
   }
 

@@ -37,7 +37,18 @@ export function time(ms) {
   return `${at.getFullYear()}-${pad(at.getMonth() + 1)}-${pad(at.getDate())} ${pad(at.getHours())}:${pad(at.getMinutes())}:${pad(at.getSeconds())}.${pad(at.getMilliseconds(), 3)}`;
 }
 
-export const clock = (ms) => { const at = new Date(ms); return `${pad(at.getHours())}:${pad(at.getMinutes())}`; };
+export const clock = (ms, withSeconds) => time(ms).slice(11, withSeconds ? 19 : 16);
+
+export function microseconds(us) {
+  if (us === 0) return "0";
+  if (us >= 60e6) return duration(us / 1e6);
+  const [unit, size] = us < 999.5 ? ["µs", 1] : us < 999_500 ? ["ms", 1e3] : ["s", 1e6];
+  return `${Number((us / size).toPrecision(3))} ${unit}`;
+}
+
+const sources = { topic: "Topic", broker: "Broker (dynamic)", "all brokers": "Cluster (dynamic)", file: "Broker configuration", default: "Default" };
+
+export const configSource = (source) => sources[source] ?? "Other";
 
 // The value below which a share of the durations lies, by straight lines within buckets; null without any.
 export function quantile(buckets, share) {
@@ -61,7 +72,7 @@ export const between = (before, after) =>
 
 const states = {
   starting: ["starting", "warn"],
-  waiting_for_postgres: ["waiting for Postgres", "bad"],
+  waiting_for_postgres: ["waiting for PostgreSQL", "bad"],
   standby: ["standby", ""],
   waiting_for_broker: ["waiting for the broker", "bad"],
   streaming: ["streaming", "good"],
@@ -69,5 +80,8 @@ const states = {
 };
 
 // A connector's state in words, and what kind of news that is.
-export const stateOf = ({ state, isPolling, paused }) =>
-  (paused ? ["paused", "bad"] : isPolling && state === "streaming" ? ["polling", "good"] : states[state] ?? [state, ""]);
+export function stateOf({ state, isPolling, paused, suspendedSinceMs }) {
+  if (suspendedSinceMs != null) return [state === "stopped" ? "paused" : "pausing", "warn"];
+  if (paused) return ["failed, retrying", "bad"];
+  return isPolling && state === "streaming" ? ["polling", "good"] : states[state] ?? [state, ""];
+}

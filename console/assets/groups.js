@@ -1,28 +1,30 @@
 // Consumer groups: a list, and one of them with lag over time, partitions and members.
 
 import { Chart } from "./chart.js";
-import { Table, Tiles, h, link, setText, tag } from "./dom.js";
+import { button, readOnly } from "./dialog.js";
+import { Table, Tiles, h, heading, link, setText, tag } from "./dom.js";
 import { count, several } from "./format.js";
+import { openResetForm } from "./offsets.js";
 import { fetchJson, refresh } from "./server.js";
 import { pager } from "./topics.js";
 
 const PAGE = 100;
 const kinds = { Stable: "good", Empty: "", Dead: "bad" };
 
-const state = { title: "State", update: (cell, group) => {
+export const stateColumn = { title: "State", update: (cell, group) => {
   if (cell.textContent !== group.state) cell.replaceChildren(tag(group.state, kinds[group.state] ?? "warn"));
 } };
 
 export function groups(query) {
   let [skip, asked] = [0, 0];
-  const search = h("input", { type: "search", value: query.get("search") ?? "", placeholder: "Group name  ( / )", "aria-label": "Search groups", autocomplete: "off" });
+  const search = h("input", { type: "search", value: query.get("search") ?? "", placeholder: "Search groups", "aria-label": "Search groups", autocomplete: "off" });
   const total = h("span", { class: "soft" });
   const table = new Table([
     { title: "Group", node: (group) => link(group.name, "group", group.name) },
-    state,
+    stateColumn,
     { title: "Members", class: "number", text: (group) => count(group.members) },
     { title: "Topics", class: "number optional", text: (group) => count(group.topics) },
-    { title: "Behind", class: "number", text: (group) => count(group.lag) },
+    { title: "Lag (offsets)", class: "number", text: (group) => count(group.lag) },
   ], { key: (group) => group.name, label: "Consumer groups", empty: "" });
   const more = pager((first) => { skip = first; refresh(); });
   search.addEventListener("input", () => {
@@ -35,32 +37,35 @@ export function groups(query) {
     const mine = ++asked;
     const seen = await fetchJson("api/groups", { search: search.value, skip, limit: PAGE });
     if (mine !== asked) return;
-    const none = search.value ? `No group's name holds “${search.value}”.` : ["There are no consumer groups yet. A consumer makes one by joining: ", h("code", {}, "pillion consume TOPIC --group shop")];
+    const none = search.value ? `No group matches “${search.value}”.` : ["There are no consumer groups yet. A group is created when a consumer joins it: ", h("code", {}, "pillion consume TOPIC --group shop")];
     table.update(seen.groups, none);
     setText(total, several(seen.total, "group"));
     more.update(skip, seen.groups.length, seen.total);
   }
-  return { title: "Groups", element: h("div", {}, h("h1", {}, "Consumer groups"), h("div", { class: "bar" }, search, total), table.element, more.element), update, every: 3_000 };
+  return { title: "Groups", element: h("div", {}, heading("Consumer groups"), h("div", { class: "bar" }, search, total), table.element, more.element), update, every: 3_000 };
 }
 
-export function group(name) {
-  const tiles = new Tiles(["State", "Members", "Topics", "Behind"]);
-  const chart = new Chart("Behind, in records", ["behind"], count);
+export function group(name, settings) {
+  const tiles = new Tiles(["State", "Members", "Topics", "Lag"]);
+  const chart = new Chart("Lag (offsets)", ["Lag"], count);
   const partitions = new Table([
     { title: "Topic", node: (one) => link(one.topic, "topic", one.topic) },
     { title: "Partition", class: "number", text: (one) => String(one.partition) },
-    { title: "Committed", class: "number optional", text: (one) => count(one.committed) },
-    { title: "End", class: "number optional", text: (one) => count(one.end) },
-    { title: "Behind", class: "number", text: (one) => count(one.lag) },
-    { title: "Read by", class: "optional", text: (one) => one.reader ?? "nobody" },
-  ], { key: (one) => `${one.topic}-${one.partition}`, label: "Committed offsets", empty: "The group has committed nothing." });
+    { title: "Committed offset", class: "number optional", text: (one) => count(one.committed) },
+    { title: "End offset", class: "number optional", text: (one) => count(one.end) },
+    { title: "Lag (offsets)", class: "number", text: (one) => count(one.lag) },
+    { title: "Consumer", class: "optional", text: (one) => one.reader ?? "–" },
+  ], { key: (one) => `${one.topic}-${one.partition}`, label: "Committed offsets", empty: "The group has no committed offsets." });
   const members = new Table([
     { title: "Client", text: (member) => member.clientId },
     { title: "Host", text: (member) => member.host },
     { title: "Partitions", class: "number", text: (member) => count(member.assigned.length) },
-    { title: "Member id", class: "mono optional", text: (member) => member.instanceId ?? member.id },
-  ], { key: (member) => member.id, label: "Members", empty: "The group has no members at the moment." });
-  const element = h("div", {}, h("h1", {}, name), tiles.element, h("div", { class: "charts" }, chart.element),
+    { title: "Member ID", class: "mono optional", text: (member) => member.instanceId ?? member.id },
+  ], { key: (member) => member.id, label: "Members", empty: "The group has no active members." });
+  let topicNames = [];
+  const reset = button("Reset offsets", () => openResetForm(name, topicNames));
+  reset.disabled = true;
+  const element = h("div", {}, heading(name, { parent: link("Consumer groups", "groups"), actions: settings.allowWrites ? reset : readOnly() }), tiles.element, h("div", { class: "charts" }, chart.element),
     h("h2", {}, "Offsets"), partitions.element, h("h2", {}, "Members"), members.element);
   const own = [];
 
@@ -75,12 +80,14 @@ export function group(name) {
     // A broker of its own remembers the last hour; of another cluster this page knows what it saw itself.
     const kept = samples.filter((sample) => name in sample.groupLag && sample.atMs < own[0][0]);
     chart.update([...kept.map((sample) => [sample.atMs, sample.groupLag[name]]), ...own]);
+    topicNames = seen.topics.map((topic) => topic.name);
+    reset.disabled = topicNames.length === 0;
     partitions.update(rows);
     members.update(seen.members);
     tiles.set("State", seen.state, seen.protocol, kinds[seen.state] ?? "");
     tiles.set("Members", count(seen.memberCount));
     tiles.set("Topics", count(seen.topics.length));
-    tiles.set("Behind", count(lag), "records, all partitions");
+    tiles.set("Lag", count(lag), "offsets, all partitions");
   }
   return { title: name, element, update, every: 3_000 };
 }

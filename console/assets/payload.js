@@ -16,11 +16,11 @@ export function short(payload) {
 // All of it that is here, with a choice of how.
 export function show(payload) {
   if (payload == null) return h("p", { class: "empty" }, "null");
-  if (payload.bytes === 0) return h("p", { class: "empty" }, "Empty: no bytes.");
+  if (payload.bytes === 0) return h("p", { class: "empty" }, "Empty (0 bytes)");
   const ways = [
     ...(payload.text != null && !payload.cut && isJson(payload.text) ? [["JSON", () => coloured(indented(payload.text))]] : []),
     ...(payload.text == null ? [] : [["Text", () => [payload.text]]]),
-    ["Bytes", () => [dump(payload)]],
+    ["Hex", () => [dump(payload)]],
   ];
   const block = h("pre", { tabindex: "0" });
   const buttons = ways.map(([name, content]) => h("button", { type: "button", onclick: (event) => choose(event.target, content) }, name));
@@ -30,7 +30,7 @@ export function show(payload) {
     block.replaceChildren(...content());
   }
   choose(buttons[0], ways[0][1]);
-  return h("div", {}, h("div", { class: "tabs" }, buttons, navigator.clipboard && copy), block);
+  return h("div", {}, h("div", { class: "tabs small" }, buttons, navigator.clipboard && copy), block);
 }
 
 function isJson(text) {

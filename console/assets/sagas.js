@@ -1,16 +1,16 @@
 // Sagas of the service that ui.sagas.url names: by state, and one of them step by step.
 
-import { Table, Tiles, facts, h, link, setText, tag } from "./dom.js";
+import { Table, Tiles, facts, h, heading, link, setText, tag } from "./dom.js";
 import { count, duration, several, time } from "./format.js";
-import { trace } from "./messages.js";
 import { fetchJson } from "./server.js";
+import { traceLink } from "./traces.js";
 
 const lists = {
-  running: ["Running", "No saga is under way: all that were begun have ended."],
-  stuck: ["Stuck", "No saga is stuck: none waits for a person."],
-  completed: ["Completed", "No saga is completed yet: none has done its last step."],
-  compensated: ["Compensated", "No saga is compensated: none had to undo what it had done."],
-  aborted: ["Aborted", "No saga is aborted: none failed at its first step."],
+  running: ["Running", "No sagas are running at the moment."],
+  stuck: ["Stuck", "No sagas are waiting for an operator."],
+  completed: ["Completed", "No sagas have completed yet."],
+  compensated: ["Compensated", "No sagas have been compensated."],
+  aborted: ["Aborted", "No sagas were aborted at their first step."],
 };
 const kinds = { COMPENSATING: "warn", COMPLETED: "good", COMPENSATED: "warn", SUCCEEDED: "good", FAILED: "bad", UNDOING: "warn", UNDONE: "warn" };
 const ended = ["COMPLETED", "COMPENSATED", "ABORTED"];
@@ -27,7 +27,7 @@ const tags = (of) => (cell, row) => {
 
 const stateOf = ({ state, isParked }) => [[state, kinds[state] ?? ""], [isParked && "stuck", "bad"]];
 
-const unset = () => ["This view shows the sagas of a service that answers GET /sagas and GET /orders/{id} as the order service of examples/saga does: name its HTTP address with ",
+const unset = () => ["This view shows the sagas of a service that serves GET /sagas and GET /orders/{id}, like the order service in examples/saga. Set its address with ",
   h("code", {}, "pillion run --set ui.sagas.url=URL")];
 
 export function sagas(query, settings) {
@@ -35,7 +35,7 @@ export function sagas(query, settings) {
   const [name, none] = lists[state];
   const tab = ([key, [text]]) => h("a", { href: `#/sagas?state=${key}`, "aria-current": key === state ? "page" : null }, text);
   const tabs = h("div", { class: "tabs" }, Object.entries(lists).map(tab));
-  const search = h("input", { type: "search", placeholder: "Order id  ( / )", "aria-label": "Open the saga of an order", autocomplete: "off" });
+  const search = h("input", { type: "search", placeholder: "Order ID", "aria-label": "Open the saga of an order", autocomplete: "off" });
   const total = h("span", { class: "soft" });
   const bar = h("form", { class: "bar" }, search, h("button", {}, "Open"), total);
   bar.addEventListener("submit", (event) => {
@@ -46,35 +46,35 @@ export function sagas(query, settings) {
     { title: "Order", class: "mono", node: (saga) => link(saga.orderId, "saga", saga.orderId) },
     { title: "State", class: "nowrap", update: tags(stateOf) },
     { title: "Style", class: "nowrap optional", text: (saga) => low(saga.style) },
-    { title: "Asked again", class: "number optional", text: (saga) => count(saga.attempts) },
+    { title: "Retries", class: "number optional", text: (saga) => count(saga.attempts) },
     { title: "Reason", class: "optional", text: (saga) => saga.reason ?? "" },
-    { title: "Trace", class: "nowrap optional", node: (saga) => trace(saga.traceId, settings.traceUrl, 8) },
+    { title: "Trace", class: "nowrap optional", node: (saga) => traceLink(saga.traceId, settings, 8) },
   ], { key: (saga) => saga.orderId, label: `${name} sagas`, empty: "" });
   const more = h("p", { class: "more" });
-  const element = h("div", {}, h("h1", {}, "Sagas"), tabs, bar, table.element, more);
+  const element = h("div", {}, heading("Sagas"), tabs, bar, table.element, more);
 
   async function update() {
     const seen = await fetchJson("api/sagas", { state });
     tabs.hidden = bar.hidden = more.hidden = seen.url == null;
     table.update(seen.sagas, seen.url == null ? unset() : none);
     setText(total, several(seen.sagas.length, "saga"));
-    setText(more, `As ${seen.url} tells, which may list the first of each state, not all.`);
+    setText(more, `Source: ${seen.url}. The service may limit the length of the list.`);
   }
   return { title: "Sagas", element, update, every: 3_000 };
 }
 
 export function saga(id, settings) {
-  const tiles = new Tiles(["State", "Style", "Changes", "Asked again", "Took"]);
-  const [stuck, reason, about] = [h("p", { class: "notice bad", hidden: true }), h("p", { class: "notice", hidden: true }), h("section")];
+  const tiles = new Tiles(["State", "Style", "Version", "Retries", "Duration"]);
+  const [stuck, reason, about] = [h("p", { class: "notice bad", hidden: true }), h("p", { class: "notice", hidden: true }), h("section", { class: "card" })];
   const steps = new Table([
     { title: "Time", class: "nowrap", text: (line) => (Number.isNaN(line.ms) ? line.at : time(line.ms)) },
-    { title: "After", class: "number nowrap optional", text: (line) => (line.after > 0 ? `+${duration(line.after / 1000)}` : line.after === 0 ? "0 s" : "–") },
+    { title: "Elapsed", class: "number nowrap optional", text: (line) => (line.after > 0 ? `+${duration(line.after / 1000)}` : line.after === 0 ? "0 s" : "–") },
     { title: "Saga", class: "nowrap optional", update: tags((line) => [[line.saga, kinds[line.saga] ?? ""]]) },
-    { title: "Step", class: "nowrap", text: (line) => line.step ?? "the saga" },
+    { title: "Step", class: "nowrap", text: (line) => line.step ?? "–" },
     { title: "State", class: "nowrap", update: tags((line) => [[line.state, kinds[line.state] ?? ""]]) },
     { title: "Detail", text: (line) => line.detail ?? "" },
-  ], { key: (line) => line.place, label: "Steps", empty: "The service has written down no step of this saga." });
-  const element = h("div", {}, h("h1", {}, link("Sagas", "sagas"), h("small", { class: "mono" }, id)), stuck, reason, tiles.element,
+  ], { key: (line) => line.place, label: "Steps", empty: "The service has recorded no steps for this saga." });
+  const element = h("div", {}, heading(id, { parent: link("Sagas", "sagas") }), stuck, reason, tiles.element,
     h("h2", {}, "Steps"), steps.element, h("h2", {}, "Order"), about);
   let said = "";
 
@@ -83,20 +83,20 @@ export function saga(id, settings) {
     const { saga } = seen;
     const at = seen.steps.map((line) => Date.parse(line.at));
     stuck.hidden = !saga.isParked;
-    setText(stuck, `This saga is stuck: it waits for a person. At the service, POST /sagas/${seen.orderId}/resume tries on, POST /sagas/${seen.orderId}/compensate undoes what was done.`);
+    setText(stuck, `This saga is stuck and needs an operator. Send POST /sagas/${seen.orderId}/resume to the service to retry it, or POST /sagas/${seen.orderId}/compensate to undo its steps.`);
     reason.hidden = !seen.reason;
     setText(reason, seen.reason ?? "");
     tiles.set("State", low(saga.state), saga.isParked ? "stuck" : "", saga.isParked ? "bad" : kinds[saga.state] ?? "");
     tiles.set("Style", low(saga.style));
-    tiles.set("Changes", count(saga.version), several(seen.steps.length, "line") + " of its log");
-    tiles.set("Asked again", count(saga.attempts), "since the last progress");
-    tiles.set("Took", duration((at.at(-1) - at[0]) / 1000), ended.includes(saga.state) ? "from the first line to the last" : "so far");
+    tiles.set("Version", count(saga.version), several(seen.steps.length, "log entry", "log entries"));
+    tiles.set("Retries", count(saga.attempts), "since the last progress");
+    tiles.set("Duration", duration((at.at(-1) - at[0]) / 1000), ended.includes(saga.state) ? "first to last step" : "so far");
     steps.update(seen.steps.map((line, place) => ({ ...line, place, ms: at[place], after: at[place] - at[0] })));
     // Made anew only where it says something else, so that a link under the finger stays.
     if (said !== (said = JSON.stringify([seen.state, seen.traceId]))) {
       about.replaceChildren(facts([
         ["State", low(seen.state)], ["Customer", seen.customer], ["Item", seen.sku], ["Quantity", seen.quantity == null ? null : count(seen.quantity)],
-        ["Amount", seen.amountCents == null ? null : amount(seen.amountCents)], ["Trace", trace(seen.traceId, settings.traceUrl)],
+        ["Amount", seen.amountCents == null ? null : amount(seen.amountCents)], ["Trace", traceLink(seen.traceId, settings)],
       ]));
     }
   }

@@ -37,5 +37,5 @@ async function answer(response) {
   }
   let reason = text.trim();
   try { reason = JSON.parse(text).error ?? reason; } catch { /* plain text says it, too */ }
-  throw new Refusal(response.status, reason || `pillion answered ${response.status}`);
+  throw new Refusal(response.status, reason || `The request failed with status ${response.status}.`);
 }

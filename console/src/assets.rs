@@ -50,23 +50,29 @@ macro_rules! script {
     };
 }
 
-static ASSETS: [Asset; 16] = [
+static ASSETS: [Asset; 22] = [
     asset!("icon.svg", "image/svg+xml"),
     script!("app.js"),
     script!("broker.js"),
     script!("chart.js"),
     script!("connectors.js"),
     script!("deadletters.js"),
+    script!("dialog.js"),
     script!("dom.js"),
     script!("format.js"),
     script!("groups.js"),
     script!("messages.js"),
+    script!("offsets.js"),
     script!("overview.js"),
     script!("payload.js"),
     script!("produce.js"),
     script!("sagas.js"),
     script!("server.js"),
+    script!("services.js"),
+    script!("topic.js"),
     script!("topics.js"),
+    script!("traces.js"),
+    script!("waterfall.js"),
 ];
 
 /// Routes to the files; `/` is the page.

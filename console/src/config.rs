@@ -13,7 +13,8 @@ pub struct ConsoleConfig {
     pub listen: Option<String>,
     /// Whether somebody chose `listen`. The default gives way when it is taken; what was chosen does not.
     pub is_listen_given: bool,
-    /// `ui.allow.writes`: whether the page may produce records and replay dead letters. Default no.
+    /// `ui.allow.writes`: whether the console may produce records, replay dead letters, manage topics, reset offsets
+    /// and pause connectors. Default no.
     pub allow_writes: bool,
     /// `ui.trace.url`: where a trace is shown, with `{traceId}` in the place of its id, as
     /// `http://localhost:16686/trace/{traceId}`. Default none: ids are shown without a link.
@@ -27,7 +28,7 @@ pub struct ConsoleConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ConsoleConfigError {
     /// Not a setting of the console.
-    #[error("`{0}` is not a setting of the console")]
+    #[error("`{0}` is not a console setting")]
     Unknown(String),
     /// A value that is not taken.
     #[error("`{value}`: expected {expected}")]

@@ -72,12 +72,15 @@ impl Guard {
         if !self.allow_writes {
             return Err((
                 StatusCode::FORBIDDEN,
-                "this console only shows; ui.allow.writes=true lets it change things\n",
+                "the console is read-only; set ui.allow.writes=true to allow changes\n",
             ));
         }
         let is_foreign = text(&ORIGIN).is_some_and(|origin| origin.split_once("://").map(|(_, at)| at) != Some(host));
         if is_foreign || !headers.contains_key(WRITE_HEADER) {
-            return Err((StatusCode::FORBIDDEN, "changes are taken from the console's own page only\n"));
+            return Err((
+                StatusCode::FORBIDDEN,
+                "cross-origin changes are not allowed; send the request from the console, or with the header X-Pillion-Console and no Origin\n",
+            ));
         }
         Ok(())
     }
@@ -86,10 +89,11 @@ impl Guard {
     fn cost(&self, path: &str) -> Option<Cost> {
         Some(match path {
             "/metrics" => Cost::Scrape,
-            "/api/connectors" | "/api/connector" => Cost::Connector,
+            "/api/connectors" | "/api/connector" | "/api/connector/pause" | "/api/connector/resume" => Cost::Connector,
             "/api/overview" | "/api/history" | "/api/broker" | "/api/sagas" | "/api/saga" => Cost::View,
+            "/api/traces" => Cost::View,
             // Another cluster lists all of its topics or groups in one response.
-            "/api/topics" | "/api/groups" if self.watched.broker().is_some() => Cost::View,
+            "/api/topics" | "/api/groups" | "/api/topic/groups" if self.watched.broker().is_some() => Cost::View,
             _ if path.starts_with("/api/") => Cost::Search,
             _ => return None,
         })
@@ -120,10 +124,10 @@ pub(crate) async fn guard(State(guard): State<Guard>, request: Request, next: Ne
         // They cost nothing, and whoever probes restarts a process that does not answer.
         Ok(()) if matches!(request.uri().path(), "/healthz" | "/readyz") => next.run(request).await,
         Ok(()) => match guard.places.try_acquire() {
-            Err(_) => (StatusCode::SERVICE_UNAVAILABLE, "too many requests at once\n").into_response(),
+            Err(_) => (StatusCode::SERVICE_UNAVAILABLE, "too many concurrent requests; try again\n").into_response(),
             Ok(_place) => match tokio::time::timeout(ANSWER_MAX, guard.run(request, next)).await {
                 Ok(response) => response,
-                Err(_) => (StatusCode::GATEWAY_TIMEOUT, "this took too long and was given up\n").into_response(),
+                Err(_) => (StatusCode::GATEWAY_TIMEOUT, "the request timed out\n").into_response(),
             },
         },
     };

@@ -4,7 +4,8 @@
 //! there to take over, and a rolling update that waited for it would wait for ever. `?part=outbox` asks whether a
 //! service may write events, which it may while the broker is away: the slot keeps them.
 //!
-//! `?allow=paused` combines with any of these and accepts a paused connector (`on.failure=pause`) whose slot exists.
+//! `?allow=paused` combines with any of these and accepts a paused connector (`on.failure=pause`) whose slot exists. A
+//! connector that an operator has paused is ready if its slot exists, or the pause would take the service out of rotation.
 
 use axum::Json;
 use axum::extract::{Query, State};
@@ -77,7 +78,7 @@ pub(crate) fn readiness(watched: &Watched, part: Option<Part>) -> Readiness {
 fn readiness_allowing(watched: &Watched, part: Option<Part>, allow: Option<Allow>) -> Readiness {
     let mut reasons = Vec::new();
     if watched.is_stopping() {
-        reasons.push(Reason { part: "process".to_owned(), reason: "it is being stopped".to_owned() });
+        reasons.push(Reason { part: "process".to_owned(), reason: "it is shutting down".to_owned() });
     }
     if matches!(part, None | Some(Part::Broker)) {
         reasons.extend(of_broker(watched).into_iter().map(|reason| Reason { part: "broker".to_owned(), reason }));
@@ -102,10 +103,10 @@ fn of_broker(watched: &Watched) -> Vec<String> {
 fn sentence(reason: Unready) -> String {
     match reason {
         Unready::Stopped => "it has stopped".to_owned(),
-        Unready::Loading(what) => format!("it is reading its {what}"),
+        Unready::Loading(what) => format!("it is loading its {what}"),
         Unready::DiskFull { free_bytes, free_bytes_min } => format!(
-            "producers are refused: the disk has {free_bytes} bytes free, {free_bytes_min} are needed \
-             (log.min.free.bytes); make room"
+            "produce requests are rejected: the disk has {free_bytes} bytes free and needs {free_bytes_min} \
+             (log.min.free.bytes); free some space"
         ),
     }
 }
@@ -113,10 +114,13 @@ fn sentence(reason: Unready) -> String {
 fn of_connector(connector: &WatchedConnector, part: Option<Part>, allow: Option<Allow>) -> Option<Reason> {
     let seen = connector.status.snapshot();
     let name = format!("connector {}", connector.name);
+    // A service that started before the slot exists would write events that are never published.
+    let keeps_events = seen.confirmed_lsn > Lsn::ZERO || connector.config.source_options.mode == SourceMode::Polling;
+    if connector.status.suspended_since_ms().is_some() {
+        let reason = "it was paused before its slot was found; resume it in the console".to_owned();
+        return (!keeps_events).then_some(Reason { part: name, reason });
+    }
     if let Some(pause) = connector.status.pause() {
-        // A service that started before the slot exists would write events that are never published.
-        let keeps_events =
-            seen.confirmed_lsn > Lsn::ZERO || connector.config.source_options.mode == SourceMode::Polling;
         let is_allowed = allow == Some(Allow::Paused) && keeps_events;
         return (!is_allowed)
             .then(|| Reason { part: name, reason: format!("it is paused: {}", redact::text(&pause.reason)) });

@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use pillion_broker::{BrokerObserver, GroupSnapshot, SnapshotLimits};
+use pillion_cdc::SourceName;
 use serde::{Serialize, Serializer};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
@@ -35,6 +36,8 @@ pub(crate) struct Sample {
     /// When, in milliseconds since the Unix epoch.
     pub(crate) at_ms: i64,
     pub(crate) appended_records: u64,
+    /// See [`produced_records`].
+    pub(crate) produced_records: u64,
     pub(crate) appended_bytes: u64,
     pub(crate) fetched_bytes: u64,
     pub(crate) log_bytes: u64,
@@ -72,6 +75,16 @@ pub(crate) fn first_groups(broker: &BrokerObserver, count: usize, mut bytes: usi
         if groups.len() < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     });
     groups
+}
+
+/// The records appended to the existing topics, except internal topics and the connectors' progress topics. It may block.
+pub(crate) fn produced_records(broker: &BrokerObserver) -> u64 {
+    let mut records = 0;
+    broker.visit_topics(&|name| !SourceName::is_progress_topic(name), 0, &mut |topic| {
+        records += if topic.is_internal { 0 } else { topic.appended_records };
+        ControlFlow::Continue(())
+    });
+    records
 }
 
 /// A connector at one moment.
@@ -152,6 +165,7 @@ fn take(watched: &Watched, group_bytes: usize) -> Sample {
         sample.connections = broker.network.connections_open;
     }
     if let Some(broker) = watched.broker() {
+        sample.produced_records = produced_records(&broker);
         let groups = first_groups(&broker, GROUPS_MAX, group_bytes);
         sample.group_lag = groups.iter().map(|group| (group.name.as_str().into(), group.lag)).collect();
     }

@@ -5,6 +5,7 @@
 //!                                                ├─ metrics ─┼─ watched: the broker's and connectors' own numbers
 //!                                                ├─ api ─────┤
 //!                                                └─ assets   ├─ client: topics, records and groups of any cluster
+//!                                                            ├─ traces: recent spans, in `pillion dev` and the demo
 //!                                                            └─ saga_service: sagas, of the service that keeps them
 //! ```
 //! Invariants: it never holds up what it watches; every answer, list and wait has a bound, and all requests
@@ -27,9 +28,11 @@ mod options;
 mod process;
 mod saga_service;
 mod server;
+mod traces;
 mod watched;
 
 pub use config::{ConsoleConfig, ConsoleConfigError};
 pub use options::ConsoleOptions;
 pub use server::{Console, ConsoleError, serve_routes};
+pub use traces::TraceStore;
 pub use watched::{Cluster, Watched, WatchedConnector};

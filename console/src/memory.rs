@@ -58,6 +58,11 @@ impl Memory {
         self.pool.unwrap_or(UNLIMITED) / 24
     }
 
+    /// The bytes for stored traces. They are in addition to the pool, because only development commands store any.
+    pub(crate) fn trace_bytes(&self) -> usize {
+        self.pool.unwrap_or(UNLIMITED) / 2
+    }
+
     /// The size of a request's reservation. A large pool is divided among more requests.
     pub(crate) fn bytes_for(&self, cost: Cost) -> usize {
         let all = for_requests(self.pool);

@@ -30,6 +30,7 @@ use crate::history::History;
 use crate::hosts::AllowedHosts;
 use crate::memory::Memory;
 use crate::options::ConsoleOptions;
+use crate::traces::TraceStore;
 use crate::watched::Watched;
 use crate::{assets, health, metrics};
 
@@ -52,7 +53,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub enum ConsoleError {
     /// Its address is not to be had.
     #[error(
-        "the console cannot listen on {bind}; choose another address with ui.listen or ui.metrics.listen, or none to do without"
+        "the console cannot listen on {bind}; set ui.listen or ui.metrics.listen to another address, or to none to disable it"
     )]
     Listen {
         /// The address.
@@ -68,6 +69,7 @@ pub struct Console {
     address: SocketAddr,
     metrics_address: Option<SocketAddr>,
     serves_page: bool,
+    trace_bytes: usize,
     watched: Watched,
     tasks: TaskTracker,
     stop: CancellationToken,
@@ -124,7 +126,15 @@ impl Console {
             tasks.spawn(accept(listener, routes, limits, tasks.clone(), stop.clone()));
             tracing::info!("health and metrics on http://{address}");
         }
-        Ok(Some(Self { address, metrics_address, serves_page, watched, tasks, stop }))
+        Ok(Some(Self {
+            address,
+            metrics_address,
+            serves_page,
+            trace_bytes: memory.trace_bytes(),
+            watched,
+            tasks,
+            stop,
+        }))
     }
 
     /// Where it is bound: the address of `ui.listen`, or of `ui.metrics.listen` if that is the only one.
@@ -151,12 +161,20 @@ impl Console {
         &self.watched
     }
 
+    /// Shows these traces in the trace view. With a memory budget, the store is limited to half of the console's pool.
+    pub fn show_traces(&self, traces: &TraceStore) {
+        if let Some(address) = self.page_address() {
+            traces.attach(address, self.trace_bytes);
+            self.watched.show_traces(traces.clone());
+        }
+    }
+
     /// Finishes the answers under way and ends.
     pub async fn stop(self) {
         self.stop.cancel();
         self.tasks.close();
         if tokio::time::timeout(STOP_TIMEOUT, self.tasks.wait()).await.is_err() {
-            tracing::debug!("the console was ended with answers under way");
+            tracing::debug!("the console stopped with requests in progress");
         }
     }
 }
@@ -172,7 +190,7 @@ async fn bind(address: Option<&str>, is_explicit: bool) -> Result<Option<(TcpLis
     let failed = |source| ConsoleError::Listen { bind: bind.to_owned(), source };
     let bound = match TcpListener::bind(bind).await {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse && !is_explicit => {
-            tracing::warn!("{bind} is taken: the console takes a free port; ui.listen chooses one");
+            tracing::warn!("{bind} is in use, so the console uses a free port; set ui.listen to choose one");
             TcpListener::bind("127.0.0.1:0").await
         }
         bound => bound,
@@ -185,10 +203,10 @@ async fn bind(address: Option<&str>, is_explicit: bool) -> Result<Option<(TcpLis
 /// The settings as browsers may see them. Warns about those that expose too much.
 fn shown(config: &ConsoleConfig, options: &ConsoleOptions, address: SocketAddr) -> ConsoleConfig {
     if !address.ip().is_loopback() {
-        let may = if config.allow_writes { "read and produce" } else { "read" };
+        let may = if config.allow_writes { "read, produce and delete" } else { "read" };
         let unset = ". Set ui.allowed.hosts, or any web page can reach it through a browser (DNS rebinding)";
         let advice = if options.allowed_hosts.is_none() { unset } else { "" };
-        tracing::warn!(%address, "the console has no log-in: whoever reaches this address may {may} records{advice}");
+        tracing::warn!(%address, "the console has no authentication: anyone who reaches this address can {may} records{advice}");
     }
     let trace_url = config.trace_url.as_deref().map(redact::link);
     if trace_url != config.trace_url {

@@ -10,6 +10,8 @@ use pillion_broker::BrokerObserver;
 use pillion_cdc::{ConnectorConfig, Status};
 use pillion_client::SecurityConfig;
 
+use crate::traces::TraceStore;
+
 /// A connector.
 #[derive(Debug, Clone)]
 pub struct WatchedConnector {
@@ -44,6 +46,7 @@ struct Parts {
     connectors: Vec<WatchedConnector>,
     cluster: Option<Cluster>,
     sagas_url: Option<String>,
+    traces: Option<TraceStore>,
 }
 
 impl Watched {
@@ -78,6 +81,14 @@ impl Watched {
     /// Everything is about to stop.
     pub fn stopping(&self) {
         self.parts.write().is_stopping = true;
+    }
+
+    pub(crate) fn show_traces(&self, traces: TraceStore) {
+        self.parts.write().traces = Some(traces);
+    }
+
+    pub(crate) fn traces(&self) -> Option<TraceStore> {
+        self.parts.read().traces.clone()
     }
 
     pub(crate) fn is_stopping(&self) -> bool {

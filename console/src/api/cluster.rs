@@ -69,6 +69,15 @@ impl ClusterClient {
         self.get().await
     }
 
+    /// Discards the cached metadata of a deleted topic, which may be created again with other partitions.
+    pub(super) async fn forget(&self, topic: &str) {
+        let mut kept = self.client.lock().await;
+        let mut tracked = self.tracked.lock();
+        if tracked.contains_key(topic) {
+            (*kept, *tracked) = (None, HashMap::new());
+        }
+    }
+
     /// The client; it is kept, and finds brokers again by itself.
     ///
     /// # Errors

@@ -8,8 +8,8 @@ use pillion_trace_context::redact;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::Api;
 use super::error::{ApiError, with_causes};
+use super::{Api, Command};
 use crate::history::now_ms;
 use crate::metrics::state_name;
 use crate::watched::WatchedConnector;
@@ -27,10 +27,8 @@ pub(super) async fn list(State(api): State<Api>) -> Json<Value> {
 
 /// Answers `/api/connector`: asks its database and its cluster, which takes a moment.
 pub(super) async fn describe(State(api): State<Api>, Query(asked): Query<Asked>) -> Result<Json<Value>, ApiError> {
-    let connectors = api.watched.connectors();
-    let found = connectors.iter().find(|connector| connector.name == asked.name);
-    let connector = found.ok_or_else(|| ApiError::missing("there is no connector of this name"))?;
-    let mut document = summary(connector);
+    let connector = find(&api, &asked.name)?;
+    let mut document = summary(&connector);
     let health = match outbox::health(&connector.config).await {
         Ok(health) => json!({
             "serverLsn": health.server.to_string(),
@@ -46,6 +44,25 @@ pub(super) async fn describe(State(api): State<Api>, Query(asked): Query<Asked>)
     };
     document["health"] = health;
     Ok(Json(document))
+}
+
+/// Handles `POST /api/connector/pause`. The connector's state becomes `stopped` shortly afterwards.
+pub(super) async fn pause(State(api): State<Api>, Command(asked): Command<Asked>) -> Result<Json<Value>, ApiError> {
+    let connector = find(&api, &asked.name)?;
+    connector.status.suspend();
+    Ok(Json(summary(&connector)))
+}
+
+/// Handles `POST /api/connector/resume`.
+pub(super) async fn resume(State(api): State<Api>, Command(asked): Command<Asked>) -> Result<Json<Value>, ApiError> {
+    let connector = find(&api, &asked.name)?;
+    connector.status.resume();
+    Ok(Json(summary(&connector)))
+}
+
+pub(super) fn find(api: &Api, name: &str) -> Result<WatchedConnector, ApiError> {
+    let found = api.watched.connectors().into_iter().find(|connector| connector.name == name);
+    found.ok_or_else(|| ApiError::missing("the connector does not exist"))
 }
 
 /// What a connector says of itself. Its database is named without the password.
@@ -75,6 +92,7 @@ pub(super) fn summary(connector: &WatchedConnector) -> Value {
         "lastCommitMs": seen.last_commit_time_ms,
         "lastEventId": seen.last_event_id.as_deref().map(String::from_utf8_lossy),
         "lastError": seen.last_error.as_deref().map(redact::text),
+        "suspendedSinceMs": connector.status.suspended_since_ms(),
         "paused": connector.status.pause().map(|pause| json!({
             "reason": redact::text(&pause.reason), "sinceMs": pause.since_ms, "attempts": pause.attempts,
         })),

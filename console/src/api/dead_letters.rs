@@ -9,7 +9,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::error::ApiError;
-use super::{Api, messages};
+use super::{Api, connectors, messages};
 use crate::memory::Reservation;
 
 /// Which dead letter, of which connector.
@@ -28,9 +28,7 @@ pub(super) async fn replay(
     asked: Result<Json<Asked>, JsonRejection>,
 ) -> Result<Json<Value>, ApiError> {
     let Json(asked) = asked.map_err(|rejection| api.rejected(&rejection))?;
-    let connectors = api.watched.connectors();
-    let found = connectors.iter().find(|connector| connector.name == asked.connector);
-    let connector = found.ok_or_else(|| ApiError::missing("there is no connector of this name"))?;
+    let connector = connectors::find(&api, &asked.connector)?;
     let position = (asked.partition, asked.offset);
     let (_, record) = messages::read(&api, &memory, &connector.config.dead_letter_topic, position, usize::MAX).await?;
     let value = record.into_whole_value().ok_or_else(|| ApiError::too_large("the dead letter"))?;

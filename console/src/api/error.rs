@@ -61,8 +61,8 @@ impl From<AdminError> for ApiError {
             return Self::too_large("the cluster's response");
         }
         match error.error_code() {
-            Some(ErrorCode::UnknownTopicOrPartition) => Self::missing("there is no topic of this name"),
-            Some(ErrorCode::GroupIdNotFound) => Self::missing("there is no group of this name"),
+            Some(ErrorCode::UnknownTopicOrPartition) => Self::missing("the topic does not exist"),
+            Some(ErrorCode::GroupIdNotFound) => Self::missing("the consumer group does not exist"),
             _ => Self::upstream(&error),
         }
     }
@@ -71,8 +71,8 @@ impl From<AdminError> for ApiError {
 impl From<ClientError> for ApiError {
     fn from(error: ClientError) -> Self {
         match error {
-            ClientError::UnknownTopic { .. } => Self::missing("there is no topic of this name"),
-            ClientError::UnknownPartition { .. } => Self::missing("the topic has no partition of this number"),
+            ClientError::UnknownTopic { .. } => Self::missing("the topic does not exist"),
+            ClientError::UnknownPartition { .. } => Self::missing("the partition does not exist"),
             other if is_response_too_large(&other) => Self::too_large("the cluster's response"),
             other => Self::upstream(&other),
         }

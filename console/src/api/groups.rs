@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::ops::ControlFlow;
+use std::time::Duration;
 
 use axum::Extension;
 use axum::extract::{Query, State};
@@ -10,6 +11,7 @@ use pillion_broker::BrokerObserver;
 use pillion_client::{CommittedOffset, Offset};
 use serde::Deserialize;
 use serde_json::json;
+use tokio::time::Instant;
 
 use super::error::ApiError;
 use super::rows::{Rows, respond};
@@ -20,6 +22,8 @@ use crate::memory::Reservation;
 const TOPICS_OF_GROUP: usize = 1_000;
 /// Topics and members shown of one group.
 const SHOWN_MAX: usize = 500;
+/// The time that a request may spend on finding out which partitions a group has read completely.
+const PROBE_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Which group.
 #[derive(Debug, Deserialize)]
@@ -95,7 +99,7 @@ pub(super) async fn describe(
     let members = Rows::new(bytes_max).filled(members);
     let committed = admin.group_offsets(&asked.name).await?;
     if group.state == "Dead" && committed.is_empty() {
-        return Err(ApiError::missing("there is no group of this name"));
+        return Err(ApiError::missing("the consumer group does not exist"));
     }
     let summary = json!({
         "name": group.group_id,
@@ -104,36 +108,99 @@ pub(super) async fn describe(
         "protocolType": group.protocol_type,
         "memberCount": member_count,
     });
-    Ok(respond(summary, [("members", members), ("topics", topics(&api, committed, bytes_max).await)]))
+    Ok(respond(summary, [("members", members), ("topics", topics(&api, &memory, committed, bytes_max).await)]))
 }
 
-/// What the group has committed, by topic, with the ends; those are missing for topics that are gone.
-async fn topics(api: &Api, mut committed: Vec<CommittedOffset>, bytes_max: usize) -> Rows {
+/// Handles `/api/topic/groups`: the groups that have committed offsets in a topic.
+pub(super) async fn of_topic(
+    State(api): State<Api>,
+    Extension(memory): Extension<Reservation>,
+    Query(Asked { name: topic }): Query<Asked>,
+) -> Result<Response, ApiError> {
+    let mut rows = Rows::new(memory.bytes() / 8);
+    let Some(broker) = api.watched.broker() else { return of_remote_topic(&api, &memory, &topic, rows).await };
+    let visit = move || {
+        let total = broker.visit_groups(&|_| true, 0, TOPICS_OF_GROUP, &mut |group, _| {
+            let Some(read) = group.topics.iter().find(|read| read.topic == topic) else {
+                return ControlFlow::Continue(());
+            };
+            rows.push(&json!({ "name": group.name, "state": group.state, "members": group.members, "lag": read.lag }))
+        });
+        total.map(|_| respond(json!({ "unchecked": 0 }), [("groups", rows)]))
+    };
+    memory.run_blocking(visit).await?.ok_or_else(ApiError::stopped)
+}
+
+/// Another cluster has to be asked for each group's offsets. `unchecked` counts the groups for which there was no time.
+async fn of_remote_topic(api: &Api, memory: &Reservation, topic: &str, mut rows: Rows) -> Result<Response, ApiError> {
+    let admin = api.cluster.for_topic(topic).await?.admin();
+    let mut groups = admin.list_groups().await?;
+    let mut unchecked = groups.len();
+    groups.truncate(SHOWN_MAX);
+    groups.shrink_to_fit();
+    let deadline = Instant::now() + PROBE_TIME_MAX;
+    for group in groups.iter().take_while(|_| Instant::now() < deadline) {
+        let Ok(mut committed) = admin.group_offsets(&group.group_id).await else { continue };
+        unchecked -= 1;
+        committed.retain(|one| one.topic == topic);
+        if committed.is_empty() {
+            continue;
+        }
+        let lag: Option<i64> = positions(api, memory, &committed, deadline).await.iter().map(|(_, lag)| *lag).sum();
+        if rows.push(&json!({ "name": group.group_id, "state": group.state, "members": null, "lag": lag })).is_break() {
+            break;
+        }
+    }
+    Ok(respond(json!({ "unchecked": unchecked }), [("groups", rows)]))
+}
+
+/// The group's committed offsets by topic. End offsets and lag are null for topics that no longer exist.
+async fn topics(api: &Api, memory: &Reservation, mut committed: Vec<CommittedOffset>, bytes_max: usize) -> Rows {
     committed.sort_unstable_by(|one, other| (&one.topic, one.partition).cmp(&(&other.topic, other.partition)));
     let mut topics = Rows::new(bytes_max);
     let by_topic: Vec<_> = committed.chunk_by(|one, other| one.topic == other.topic).take(SHOWN_MAX).collect();
+    let deadline = Instant::now() + PROBE_TIME_MAX;
     for offsets in by_topic {
-        let topic = &offsets[0].topic;
-        let ends = match api.cluster.for_topic(topic).await {
-            Ok(client) => client.admin().list_offsets_seen(topic, Offset::Latest).await.unwrap_or_default(),
-            Err(_) => Vec::new(),
-        };
-        let ends: HashMap<i32, i64> = ends.iter().filter_map(|end| Some((end.partition, end.offset?))).collect();
-        let partitions = offsets.iter().map(|committed| {
-            let end = ends.get(&committed.partition);
-            json!({
-                "partition": committed.partition,
-                "committed": committed.offset,
-                "end": end,
-                "lag": end.map(|end| end.saturating_sub(committed.offset).max(0)),
-            })
+        let positions = positions(api, memory, offsets, deadline).await;
+        let partitions = offsets.iter().zip(positions).map(|(committed, (end, lag))| {
+            json!({ "partition": committed.partition, "committed": committed.offset, "end": end, "lag": lag })
         });
-        if topics
-            .push_nested(&json!({ "name": topic }), "partitions", Rows::new(bytes_max).filled(partitions))
-            .is_break()
-        {
+        let partitions = Rows::new(bytes_max).filled(partitions);
+        if topics.push_nested(&json!({ "name": offsets[0].topic }), "partitions", partitions).is_break() {
             break;
         }
     }
     topics
+}
+
+/// The end offset and the lag for each of a topic's committed offsets. The lag is a difference of offsets, or 0 if only
+/// transaction markers and aborted records remain. That is not checked after `deadline`.
+async fn positions(
+    api: &Api,
+    memory: &Reservation,
+    offsets: &[CommittedOffset],
+    deadline: Instant,
+) -> Vec<(Option<i64>, Option<i64>)> {
+    let topic = offsets.first().map_or("", |first| &first.topic);
+    let Ok(client) = api.cluster.for_topic(topic).await else { return vec![(None, None); offsets.len()] };
+    let list = async |offset| -> HashMap<i32, i64> {
+        let listed = client.admin().list_offsets_seen(topic, offset).await.unwrap_or_default();
+        listed.iter().filter_map(|one| Some((one.partition, one.offset?))).collect()
+    };
+    let (starts, ends) = (list(Offset::Earliest).await, list(Offset::Latest).await);
+    let unread: Vec<_> = offsets
+        .iter()
+        .filter_map(|one| {
+            Some((one.partition, one.offset.max(*starts.get(&one.partition)?)..*ends.get(&one.partition)?))
+        })
+        .collect();
+    let counter = client.record_counter((memory.bytes() / 16).min(1 << 20));
+    let probed = tokio::time::timeout_at(deadline, counter.caught_up(topic, &unread)).await;
+    let caught_up = probed.ok().and_then(Result::ok).unwrap_or_default();
+    let position = |committed: &CommittedOffset| {
+        let end = ends.get(&committed.partition).copied();
+        let is_caught_up = caught_up.binary_search(&committed.partition).is_ok();
+        (end, end.map(|end| if is_caught_up { 0 } else { end.saturating_sub(committed.offset).max(0) }))
+    };
+    offsets.iter().map(position).collect()
 }

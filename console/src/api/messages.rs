@@ -159,7 +159,9 @@ fn find(
 }
 
 fn no_record() -> ApiError {
-    ApiError::missing("there is no record at this offset: it was deleted, compacted, or is none of a consumer's")
+    ApiError::missing(
+        "there is no record at this offset: it is a transaction marker, or the record was aborted, deleted or compacted",
+    )
 }
 
 fn too_slow() -> ApiError {
@@ -177,34 +179,38 @@ async fn ranges(client: &Client, asked: &Asked, limit: usize) -> Result<Vec<Rang
         tokio::try_join!(admin.list_offsets(&asked.topic, Offset::Earliest), admin.list_stable_offsets(&asked.topic))?;
     let timed = match (asked.from, asked.time) {
         (From::Time, Some(time)) => admin.list_offsets(&asked.topic, Offset::Timestamp(time)).await?,
-        (From::Time, None) => return Err(ApiError::bad("from=time needs a time, in milliseconds since 1970")),
+        (From::Time, None) => {
+            return Err(ApiError::bad("from=time requires the parameter time, in milliseconds since the Unix epoch"));
+        }
         _ => Vec::new(),
     };
     let is_wanted = |partition: i32| asked.partition.is_none_or(|wanted| wanted == partition);
     let wanted = ends.iter().filter(|end| is_wanted(end.partition)).count();
     if wanted == 0 {
-        return Err(ApiError::missing("the topic has no partition of this number"));
+        return Err(ApiError::missing("the partition does not exist"));
     }
     if wanted > PARTITIONS_MAX {
-        return Err(ApiError::bad(format!("at most {PARTITIONS_MAX} partitions are read at once; choose one")));
+        return Err(ApiError::bad(format!(
+            "at most {PARTITIONS_MAX} partitions can be read at once; select a partition"
+        )));
     }
     let offset_in = |listed: &[ListedOffset], partition: i32| {
         listed.iter().find(|one| one.partition == partition).and_then(|one| one.offset)
     };
-    let tail = if is_filtered(asked) { TAIL_MAX / wanted as i64 } else { limit as i64 };
+    let tail = if is_filtered(asked) { TAIL_MAX / wanted as i64 } else { limit as i64 }.max(1);
     let range = |end: &ListedOffset| {
         let partition = end.partition;
         let end = end.offset.unwrap_or(0);
         let first = offset_in(&starts, partition).unwrap_or(0);
-        let floor = match asked.from {
-            From::Latest => end - tail.max(1),
+        let start = match asked.from {
+            From::Latest => end - tail.min(limit.div_ceil(wanted) as i64),
             From::Earliest => first,
             From::Offset => asked.offset.unwrap_or(0),
             From::Time => offset_in(&timed, partition).unwrap_or(end),
         }
         .max(first);
-        let start = if asked.from == From::Latest { floor.max(end - limit.div_ceil(wanted) as i64) } else { floor };
-        (start < end).then(|| Range::new(partition, first, floor, start..end))
+        let quota = if asked.from == From::Latest { tail } else { 0 };
+        (start < end).then(|| Range::new(partition, first, quota, start..end))
     };
     Ok(ends.iter().filter(|end| is_wanted(end.partition)).filter_map(range).collect())
 }

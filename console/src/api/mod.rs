@@ -15,19 +15,23 @@ mod messages;
 mod overview;
 mod payload;
 mod produce;
+mod reset_offsets;
 mod rows;
 mod sagas;
 mod scan;
 mod search;
+mod topic_admin;
 mod topics;
+mod traces;
 
 use std::sync::Arc;
 
-use axum::Router;
-use axum::extract::DefaultBodyLimit;
 use axum::extract::rejection::JsonRejection;
+use axum::extract::{DefaultBodyLimit, FromRequest, Request};
 use axum::http::StatusCode;
 use axum::routing::{get, post};
+use axum::{Json, Router};
+use serde::de::DeserializeOwned;
 
 use crate::config::ConsoleConfig;
 use crate::history::History;
@@ -38,6 +42,8 @@ use error::ApiError;
 
 /// The largest request body.
 const BODY_BYTES_MAX: usize = 2 << 20;
+/// The largest body of a request that holds only names and settings.
+const COMMAND_BYTES_MAX: usize = 16 << 10;
 
 /// What every request reaches.
 #[derive(Clone)]
@@ -76,18 +82,45 @@ impl Api {
             .route("/api/history", get(overview::history))
             .route("/api/topics", get(topics::list))
             .route("/api/topic", get(topics::describe))
+            .route("/api/topic/groups", get(groups::of_topic))
+            .route("/api/topic/create", post(topic_admin::create))
+            .route("/api/topic/configure", post(topic_admin::configure))
+            .route("/api/topic/delete", post(topic_admin::delete))
             .route("/api/messages", get(messages::browse).post(produce::produce))
             .route("/api/message", get(messages::one))
             .route("/api/groups", get(groups::list))
             .route("/api/group", get(groups::describe))
+            .route("/api/group/reset-offsets", post(reset_offsets::reset))
             .route("/api/connectors", get(connectors::list))
             .route("/api/connector", get(connectors::describe))
+            .route("/api/connector/pause", post(connectors::pause))
+            .route("/api/connector/resume", post(connectors::resume))
             .route("/api/dead-letters/replay", post(dead_letters::replay))
             .route("/api/sagas", get(sagas::list))
             .route("/api/saga", get(sagas::describe))
+            .route("/api/traces", get(traces::list))
+            .route("/api/trace", get(traces::describe))
             .route("/api/broker", get(broker::describe))
             .layer(DefaultBodyLimit::max(self.body_bytes_max))
             .with_state(self)
+    }
+}
+
+/// The JSON body of an administrative request, of at most [`COMMAND_BYTES_MAX`].
+struct Command<T>(T);
+
+impl<T: DeserializeOwned> FromRequest<Api> for Command<T> {
+    type Rejection = ApiError;
+
+    async fn from_request(mut request: Request, api: &Api) -> Result<Self, ApiError> {
+        DefaultBodyLimit::max(COMMAND_BYTES_MAX).apply(&mut request);
+        match Json::from_request(request, api).await {
+            Ok(Json(command)) => Ok(Self(command)),
+            Err(rejection) if rejection.status() == StatusCode::PAYLOAD_TOO_LARGE => {
+                Err(ApiError::new(rejection.status(), format!("the request body exceeds {COMMAND_BYTES_MAX} bytes")))
+            }
+            Err(rejection) => Err(api.rejected(&rejection)),
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use super::connectors;
 use super::error::ApiError;
 use super::rows::json_response;
 use crate::health;
-use crate::history::{GroupLag, TOTALS, first_groups, now_ms};
+use crate::history::{GroupLag, TOTALS, first_groups, now_ms, produced_records};
 use crate::memory::Reservation;
 use crate::process::{self, Process};
 
@@ -27,7 +27,9 @@ pub(super) async fn overview(
     let (watched, group_bytes) = (api.watched.clone(), memory.bytes() / 16);
     let looked = memory.run_blocking(move || {
         let broker = watched.broker().and_then(|broker| {
-            Some(broker_json(&broker.snapshot(TOTALS)?, &first_groups(&broker, GROUPS_MAX, group_bytes)))
+            let mut seen = broker_json(&broker.snapshot(TOTALS)?, &first_groups(&broker, GROUPS_MAX, group_bytes));
+            seen["producedRecords"] = produced_records(&broker).into();
+            Some(seen)
         });
         (broker, process::look(), watched)
     });
@@ -38,6 +40,7 @@ pub(super) async fn overview(
         "nowMs": now_ms(),
         "readiness": readiness,
         "settings": { "allowWrites": api.config.allow_writes, "traceUrl": api.config.trace_url },
+        "hasTraces": watched.traces().is_some(),
         "process": process.as_ref().map(process_json),
         "broker": broker,
         "connectors": watched.connectors().iter().map(connectors::summary).collect::<Vec<_>>(),

@@ -11,6 +11,9 @@ pub(super) const IN_LIST: usize = 2 * 1024;
 pub(super) const ALONE: usize = 1024 * 1024;
 /// Headers shown of a record.
 const HEADERS_MAX: usize = 100;
+/// The headers that name a record's event type: the connector's default, Debezium's usual alias, and CloudEvents'.
+const EVENT_TYPE_HEADERS: [&[u8]; 3] = [b"type", b"eventType", b"ce_type"];
+const EVENT_TYPE_BYTES_MAX: usize = 255;
 
 /// The beginning of a field, and the length of all of it.
 #[derive(Debug, Default)]
@@ -76,6 +79,13 @@ impl Preview {
         let traceparents =
             self.headers.iter().filter(|(name, _)| name.bytes == b"traceparent" && name.length == name.bytes.len());
         let trace = traceparents.filter_map(|(_, value)| value.as_ref()).find_map(|value| trace_id(&value.bytes));
+        let event_type = EVENT_TYPE_HEADERS.iter().find_map(|wanted| {
+            let (_, value) =
+                self.headers.iter().find(|(name, _)| name.bytes == *wanted && name.length == wanted.len())?;
+            let value = value.as_ref()?;
+            let shown = &value.bytes[..value.bytes.len().min(EVENT_TYPE_BYTES_MAX)];
+            text(shown, value.length > shown.len())
+        });
         let header = |(name, value): (Prefix, Option<Prefix>)| {
             let ellipsis = if name.length > name.bytes.len() { "…" } else { "" };
             json!({ "name": String::from_utf8_lossy(&name.bytes) + ellipsis, "value": field(value) })
@@ -86,6 +96,7 @@ impl Preview {
             "timestampMs": summary.timestamp,
             "headerCount": summary.header_count,
             "traceId": trace,
+            "eventType": event_type,
         });
         // `json!` would copy these.
         record["key"] = field(self.key);

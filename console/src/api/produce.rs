@@ -70,7 +70,7 @@ pub(super) async fn produce(
 ) -> Result<Json<Value>, ApiError> {
     let Json(new) = new.map_err(|rejection| api.rejected(&rejection))?;
     if new.headers.len() > HEADERS_MAX {
-        return Err(ApiError::bad(format!("a record has at most {HEADERS_MAX} headers here")));
+        return Err(ApiError::bad(format!("the console accepts at most {HEADERS_MAX} headers in a record")));
     }
     let client = api.cluster.get().await?;
     // A producer would make the topic where the cluster does that by itself; here a mistyped name is an error.
@@ -109,7 +109,7 @@ fn bytes(payload: Payload) -> Result<Bytes, ApiError> {
         Payload::Text(text) => Ok(text.into()),
         Payload::Base64(text) => match STANDARD.decode(text) {
             Ok(bytes) => Ok(bytes.into()),
-            Err(error) => Err(ApiError::bad(format!("this is not base64: {error}"))),
+            Err(error) => Err(ApiError::bad(format!("invalid base64: {error}"))),
         },
     }
 }

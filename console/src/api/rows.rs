@@ -69,7 +69,8 @@ fn object<const N: usize>(members: &Value, arrays: [(&str, Rows); N]) -> String 
 /// A response of `members` and arrays. If an array was truncated, the member `truncated` explains it.
 pub(super) fn respond<const N: usize>(mut members: Value, arrays: [(&str, Rows); N]) -> Response {
     if let Some((name, rows)) = arrays.iter().find(|(_, rows)| rows.is_truncated) {
-        let reason = format!("The list of {name} is cut off after {} for lack of memory; {FIX}.", rows.count);
+        let reason =
+            format!("The list of {name} is truncated after {} entries because of the memory limit; {FIX}.", rows.count);
         tracing::warn!("truncated a console response: {reason}");
         members["truncated"] = reason.into();
     }

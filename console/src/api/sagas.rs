@@ -79,7 +79,7 @@ pub(super) async fn describe(
     Query(asked): Query<Asked>,
 ) -> Result<Json<OrderWithSaga>, ApiError> {
     let Some(service) = service(&api, &memory) else {
-        return Err(ApiError::missing("no service is asked for sagas: ui.sagas.url names one"));
+        return Err(ApiError::missing("no saga service is configured; set ui.sagas.url"));
     };
     Ok(Json(service.order(&asked.id).await?))
 }

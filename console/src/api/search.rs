@@ -32,8 +32,10 @@ pub(super) struct Range {
     partition: i32,
     /// The partition's first offset.
     first: i64,
-    /// The lowest offset that the search may read.
-    floor: i64,
+    /// The number of records that reading backwards may still visit. Markers and aborted records do not count.
+    quota: i64,
+    /// The number of records visited in the window.
+    visited: i64,
     /// The offsets that are being read, and the next of them.
     window: std::ops::Range<i64>,
     position: i64,
@@ -46,10 +48,10 @@ pub(super) struct Range {
 }
 
 impl Range {
-    /// Reads `window`, then backwards to `floor`.
-    pub(super) fn new(partition: i32, first: i64, floor: i64, window: std::ops::Range<i64>) -> Self {
+    /// Reads `window`, then backwards until it has visited `quota` records.
+    pub(super) fn new(partition: i32, first: i64, quota: i64, window: std::ops::Range<i64>) -> Self {
         let position = window.start;
-        Self { partition, first, floor, window, position, oldest: None, next: position, turns: 0 }
+        Self { partition, first, quota, visited: 0, window, position, oldest: None, next: position, turns: 0 }
     }
 
     fn is_done(&self) -> bool {
@@ -61,11 +63,18 @@ impl Range {
         self.next = self.next.max(self.position);
     }
 
-    /// Continues with twice as many offsets before the window.
+    fn can_step_back(&self) -> bool {
+        self.visited < self.quota && self.window.start > self.first
+    }
+
+    /// Continues before the window, with twice as many offsets or as many as the rest of the quota is likely to span.
     fn step_back(&mut self) {
-        let length = (self.window.end - self.window.start).saturating_mul(2);
-        self.window = self.window.start.saturating_sub(length).max(self.floor)..self.window.start;
-        (self.position, self.oldest) = (self.window.start, None);
+        self.quota -= self.visited;
+        let before = self.window.end - self.window.start;
+        let likely = self.quota.saturating_mul(before).checked_div(self.visited).unwrap_or(i64::MAX);
+        let length = before.saturating_mul(2).min(likely);
+        self.window = self.window.start.saturating_sub(length).max(self.first)..self.window.start;
+        (self.position, self.oldest, self.visited) = (self.window.start, None, 0);
     }
 }
 
@@ -188,7 +197,7 @@ impl Search {
             }
             range.turns += usize::from(range.position > before);
             let wants_older = range.oldest.is_none_or(|oldest| self.results.would_keep(oldest));
-            if range.is_done() && range.window.start > range.floor && wants_older {
+            if range.is_done() && range.can_step_back() && wants_older {
                 range.step_back();
             }
         }
@@ -218,6 +227,7 @@ impl Search {
                 }
                 (results.scanned, results.scanned_bytes) = (results.scanned + 1, results.scanned_bytes + record.size);
                 range.oldest.get_or_insert(key);
+                range.visited += 1;
                 range.advance_to(record.offset.saturating_add(1));
                 let is_over = range.is_done() || results.is_full() || results.is_at_bound();
                 if is_over { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
@@ -239,6 +249,7 @@ impl Search {
             *partition == range.partition && (*first == last + 1 || *before + 1 == offset)
         };
         if offset <= last {
+            range.visited += last - offset + 1;
             match self.too_large.iter_mut().find(is_adjacent) {
                 Some((_, first, before)) => (*first, *before) = (offset.min(*first), last.max(*before)),
                 None => self.too_large.push((range.partition, offset, last)),

@@ -7,6 +7,7 @@ use axum::Extension;
 use axum::extract::{Query, State};
 use axum::response::Response;
 use pillion_broker::{BrokerObserver, TopicSnapshot};
+use pillion_cdc::SourceName;
 use pillion_client::{Client, ConfigEntry, ConfigResource, ConfigSource, Offset, TopicListing};
 use pillion_trace_context::redact;
 use serde::Deserialize;
@@ -26,17 +27,30 @@ pub(super) struct Asked {
     name: String,
 }
 
+/// The kinds of topics to list.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Shown {
+    /// Omits progress topics and names that begin with two underscores.
+    #[serde(default)]
+    hide_internal: bool,
+}
+
 /// Answers `/api/topics`.
 pub(super) async fn list(
     State(api): State<Api>,
     Extension(memory): Extension<Reservation>,
     Query(page): Query<Page>,
+    Query(Shown { hide_internal }): Query<Shown>,
 ) -> Result<Response, ApiError> {
+    let is_shown =
+        move |name: &str| !(hide_internal && (name.starts_with("__") || SourceName::is_progress_topic(name)));
     let (skip, mut rows) = (page.skip, Rows::new(memory.bytes() / 3));
     let (total, rows) = match api.watched.broker() {
-        Some(broker) => memory.run_blocking(move || own_page(&broker, &page, rows)).await??,
+        Some(broker) => memory.run_blocking(move || own_page(&broker, &page, is_shown, rows)).await??,
         None => {
-            let all = api.cluster.get().await?.admin().list_topics().await?;
+            let mut all = api.cluster.get().await?.admin().list_topics().await?;
+            all.retain(|topic| is_shown(&topic.name));
             let (total, shown) = page.of(all, |topic| &topic.name);
             for topic in shown {
                 let client = api.cluster.for_known_topic(&topic.name, topic.partitions.unsigned_abs() as usize).await?;
@@ -51,8 +65,14 @@ pub(super) async fn list(
 }
 
 /// A page of the topics of the broker in this process, and the number of matches.
-fn own_page(broker: &BrokerObserver, page: &Page, mut rows: Rows) -> Result<(usize, Rows), ApiError> {
-    let total = broker.visit_topics(&page.filter(), page.skip, &mut |topic| {
+fn own_page(
+    broker: &BrokerObserver,
+    page: &Page,
+    is_shown: impl Fn(&str) -> bool,
+    mut rows: Rows,
+) -> Result<(usize, Rows), ApiError> {
+    let matches = page.filter();
+    let total = broker.visit_topics(&|name| is_shown(name) && matches(name), page.skip, &mut |topic| {
         if rows.len() < page.limit() { rows.push(&counted_topic(&topic)) } else { ControlFlow::Break(()) }
     });
     Ok((total.ok_or_else(ApiError::stopped)?, rows))
@@ -66,7 +86,7 @@ pub(super) async fn describe(
 ) -> Result<Response, ApiError> {
     let names = std::slice::from_ref(&asked.name);
     let Some(mut topic) = api.cluster.get().await?.admin().describe_topics(names).await?.pop() else {
-        return Err(ApiError::missing("there is no topic of this name"));
+        return Err(ApiError::missing("the topic does not exist"));
     };
     let partition_count = topic.partitions.len();
     topic.partitions.truncate(PARTITIONS_MAX);
@@ -130,6 +150,7 @@ fn counted_topic(seen: &TopicSnapshot) -> Value {
     json!({
         "name": seen.name,
         "isInternal": seen.is_internal,
+        "isProgress": SourceName::is_progress_topic(&seen.name),
         "partitions": seen.partitions,
         "records": seen.high_watermarks - seen.log_start_offsets,
         "counted": counters(seen),
@@ -160,6 +181,7 @@ async fn asked_topic(client: &Client, topic: &TopicListing) -> Value {
     json!({
         "name": topic.name,
         "isInternal": topic.is_internal,
+        "isProgress": SourceName::is_progress_topic(&topic.name),
         "partitions": topic.partitions,
         "records": records,
         "counted": null,

@@ -28,8 +28,11 @@ pub(super) fn write(exposition: &mut Exposition, connectors: &[WatchedConnector]
     }
     let seen: Vec<(&str, Snapshot)> =
         connectors.iter().map(|connector| (connector.name.as_str(), connector.status.snapshot())).collect();
-    let mut states =
-        exposition.family(Kind::Gauge, "pillion_connector_state", "1 for the state the connector is in, 0 for others.");
+    let mut states = exposition.family(
+        Kind::Gauge,
+        "pillion_connector_state",
+        "1 for the connector's current state, 0 for the other states.",
+    );
     for (name, connector) in &seen {
         for (state, label) in STATES {
             states.series(&[("connector", name), ("state", label)], u8::from(connector.state == state));
@@ -56,9 +59,12 @@ fn failures(exposition: &mut Exposition, connectors: &[WatchedConnector]) {
     each(
         Kind::Gauge,
         "pillion_connector_paused",
-        "1 from a fatal error until a retry gets past it (on.failure=pause).",
+        "1 from a fatal error until a retry succeeds (on.failure=pause).",
         |status| status.pause().is_some().into(),
     );
+    each(Kind::Gauge, "pillion_connector_suspended", "1 while an operator has paused the connector.", |status| {
+        status.suspended_since_ms().is_some().into()
+    });
     each(
         Kind::Counter,
         "pillion_connector_failures_total",
@@ -79,28 +85,31 @@ fn counters(each: &mut Each<'_>) {
     each(
         Kind::Counter,
         "pillion_connector_published_events_total",
-        "Events published; those repeated after a restart count again.",
+        "Events published. Events that are repeated after a restart are counted again.",
         |seen| seen.rows_published as f64,
     );
-    each(Kind::Counter, "pillion_connector_transactions_total", "Postgres transactions that held them.", |seen| {
-        seen.transactions as f64
-    });
+    each(
+        Kind::Counter,
+        "pillion_connector_transactions_total",
+        "PostgreSQL transactions whose events were published.",
+        |seen| seen.transactions as f64,
+    );
     each(
         Kind::Counter,
         "pillion_connector_commits_total",
-        "Commits to the brokers; each holds one transaction or more.",
+        "Commits to the broker. Each covers one or more PostgreSQL transactions.",
         |seen| seen.commits as f64,
     );
     each(Kind::Counter, "pillion_connector_dead_letters_total", "Rows sent to the dead-letter topic.", |seen| {
         seen.dead_letters as f64
     });
-    each(Kind::Counter, "pillion_connector_skipped_events_total", "Rows left out because of on.error=skip.", |seen| {
+    each(Kind::Counter, "pillion_connector_skipped_events_total", "Rows skipped because of on.error=skip.", |seen| {
         seen.rows_skipped as f64
     });
     each(
         Kind::Counter,
         "pillion_connector_sessions_total",
-        "Sessions with Postgres; each after the first is a reconnection.",
+        "PostgreSQL sessions. Each one after the first is a reconnection.",
         |seen| seen.sessions as f64,
     );
 }
@@ -109,31 +118,31 @@ fn gauges(each: &mut Each<'_>) {
     each(
         Kind::Gauge,
         "pillion_connector_lag_bytes",
-        "Bytes of WAL between what is confirmed to the slot and the server's position.",
+        "Bytes of WAL between the slot's confirmed LSN and the server's current LSN.",
         |seen| seen.lag_bytes as f64,
     );
     each(
         Kind::Gauge,
         "pillion_connector_lag_seconds",
-        "Age of the oldest transaction that was received and is not published; 0 when there is none.",
+        "Age of the oldest transaction that was received but not yet published, or 0.",
         |seen| seen.lag_ms(now_ms()) as f64 / 1000.0,
     );
     each(
         Kind::Gauge,
         "pillion_connector_retained_wal_bytes",
-        "Bytes of WAL that Postgres keeps for the slot.",
+        "Bytes of WAL that PostgreSQL retains for the replication slot.",
         |seen| seen.retained_bytes as f64,
     );
     each(
         Kind::Gauge,
         "pillion_connector_last_commit_timestamp_seconds",
-        "When the last published transaction was committed in Postgres; 0 before the first.",
+        "Commit time of the last published PostgreSQL transaction, or 0.",
         |seen| seen.last_commit_time_ms as f64 / 1000.0,
     );
     each(
         Kind::Gauge,
         "pillion_connector_last_error_timestamp_seconds",
-        "When it last had to wait or stop; 0 if never. The page and pillion status say why while it lasts.",
+        "Time of the connector's last error, or 0. The web console and pillion status show a current error.",
         |seen| seen.last_error_time_ms as f64 / 1000.0,
     );
 }

@@ -6,14 +6,16 @@ use crate::exposition::{Exposition, Kind};
 
 /// Writes the groups' numbers.
 pub(super) fn write(exposition: &mut Exposition, seen: &BrokerSnapshot) {
-    let mut members = exposition.family(Kind::Gauge, "pillion_group_members", "Members of the group.");
+    let mut members =
+        exposition.family(Kind::Gauge, "pillion_group_members", "Number of members in the consumer group.");
     for group in &seen.groups {
         members.series(&[("group", &group.name)], group.members);
     }
     let mut lag = exposition.family(
         Kind::Gauge,
         "pillion_group_lag_records",
-        "Offsets between what the group has committed of the topic and its high watermarks, added up over partitions.",
+        "Consumer lag as a difference of offsets, summed over the topic's partitions. Trailing transaction markers and \
+         aborted records are excluded, so a group that has read everything has lag 0.",
     );
     for group in &seen.groups {
         for topic in &group.topics {
@@ -22,7 +24,7 @@ pub(super) fn write(exposition: &mut Exposition, seen: &BrokerSnapshot) {
     }
     exposition.gauge(
         "pillion_groups_without_series",
-        "Groups that have no series of their own: there are more than a scrape lists.",
+        "Number of consumer groups omitted from the per-group metrics because of the series limit.",
         seen.group_count.saturating_sub(seen.groups.len()),
     );
 }

@@ -41,7 +41,7 @@ pub(crate) async fn serve(State(watched): State<Watched>, Extension(memory): Ext
     // Ten thousand partitions are ten thousand locks: not on a thread that serves connections.
     match memory.run_blocking(move || scrape(&watched, bytes)).await {
         Ok(text) => ([(CONTENT_TYPE, Exposition::CONTENT_TYPE)], text).into_response(),
-        Err(_) => (StatusCode::INTERNAL_SERVER_ERROR, "the numbers could not be gathered\n").into_response(),
+        Err(_) => (StatusCode::INTERNAL_SERVER_ERROR, "the metrics could not be collected\n").into_response(),
     }
 }
 
@@ -76,10 +76,14 @@ fn scrape(watched: &Watched, bytes: usize) -> String {
     let mut exposition = Exposition::default();
     let version = env!("CARGO_PKG_VERSION");
     exposition
-        .family(Kind::Gauge, "pillion_build_info", "Always 1; the version is its label.")
+        .family(Kind::Gauge, "pillion_build_info", "Always 1. The label holds the version.")
         .series(&[("version", version)], 1);
     let ready = u8::from(crate::health::readiness(watched, None).ready);
-    exposition.gauge("pillion_ready", "1 while everything that was started serves, as /readyz says.", ready);
+    exposition.gauge(
+        "pillion_ready",
+        "1 while the broker and all connectors are ready, as reported by /readyz.",
+        ready,
+    );
     exposition.counter(
         "pillion_stderr_dropped_lines_total",
         "Log lines that were dropped because standard error did not accept them.",

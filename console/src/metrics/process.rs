@@ -6,17 +6,17 @@ use crate::process;
 /// Writes what the operating system knows; nothing where it does not say.
 pub(super) fn write(exposition: &mut Exposition) {
     let Some(seen) = process::look() else { return };
-    exposition.counter("process_cpu_seconds_total", "Processor time used, user and system.", seen.cpu_seconds);
-    exposition.gauge("process_resident_memory_bytes", "Memory in use.", seen.resident_bytes);
-    exposition.gauge("process_virtual_memory_bytes", "Address space.", seen.virtual_bytes);
-    exposition.gauge("process_threads", "Threads.", seen.threads);
+    exposition.counter("process_cpu_seconds_total", "Total user and system CPU time.", seen.cpu_seconds);
+    exposition.gauge("process_resident_memory_bytes", "Resident memory size.", seen.resident_bytes);
+    exposition.gauge("process_virtual_memory_bytes", "Virtual memory size.", seen.virtual_bytes);
+    exposition.gauge("process_threads", "Number of threads.", seen.threads);
     exposition.gauge(
         "process_start_time_seconds",
-        "When the process began, since the Unix epoch.",
+        "Start time of the process since the Unix epoch.",
         seen.started_seconds,
     );
-    exposition.gauge("process_open_fds", "Open file descriptors.", seen.open_files);
+    exposition.gauge("process_open_fds", "Number of open file descriptors.", seen.open_files);
     if let Some(max) = seen.open_files_max {
-        exposition.gauge("process_max_fds", "The most open file descriptors there may be.", max);
+        exposition.gauge("process_max_fds", "Maximum number of open file descriptors.", max);
     }
 }

@@ -12,41 +12,43 @@ pub(super) fn write(exposition: &mut Exposition, seen: &BrokerSnapshot) {
             family.series(&[("topic", &topic.name)], value(topic));
         }
     };
-    each(Kind::Gauge, "pillion_topic_partitions", "Partitions of the topic.", |topic| topic.partitions as u64);
-    each(Kind::Gauge, "pillion_topic_size_bytes", "Bytes of the topic's logs.", |topic| topic.log_bytes);
+    each(Kind::Gauge, "pillion_topic_partitions", "Number of partitions in the topic.", |topic| {
+        topic.partitions as u64
+    });
+    each(Kind::Gauge, "pillion_topic_size_bytes", "Size of the topic's partition logs.", |topic| topic.log_bytes);
     each(
         Kind::Gauge,
         "pillion_topic_log_start_offset",
-        "Offsets that the topic's logs start at, added up over its partitions.",
+        "Log start offset, summed over the topic's partitions.",
         |topic| topic.log_start_offsets.unsigned_abs(),
     );
     each(
         Kind::Gauge,
         "pillion_topic_high_watermark",
-        "Offsets up to which the topic can be read, added up over its partitions.",
+        "High watermark, summed over the topic's partitions. Transaction markers take up offsets too.",
         |topic| topic.high_watermarks.unsigned_abs(),
     );
     each(
         Kind::Counter,
         "pillion_topic_appended_records_total",
-        "Records appended to the topic, transaction markers among them.",
+        "Records appended to the topic. Transaction markers are not counted.",
         |topic| topic.appended_records,
     );
     each(
         Kind::Counter,
         "pillion_topic_appended_bytes_total",
-        "Bytes of batches appended to the topic, as they are stored.",
+        "Bytes of record batches appended to the topic, as stored.",
         |topic| topic.appended_bytes,
     );
     each(
         Kind::Counter,
         "pillion_topic_fetched_bytes_total",
-        "Bytes of the topic's batches sent to those who fetch; nobody looks how many records are in them.",
+        "Bytes of the topic's record batches sent to consumers.",
         |topic| topic.fetched_bytes,
     );
     exposition.gauge(
         "pillion_topics_without_series",
-        "Topics that have no series of their own: there are more than a scrape lists.",
+        "Number of topics omitted from the per-topic metrics because of the series limit.",
         seen.topic_count.saturating_sub(seen.topics.len()),
     );
 }

@@ -2,9 +2,12 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod administration;
 mod api;
 mod boundaries;
 mod deploy;
 mod metrics;
+mod records;
 mod sagas;
 mod scene;
+mod traces;

@@ -5,7 +5,10 @@ use std::time::Duration;
 
 use pillion_broker::{Broker, BrokerConfig, RunningBroker};
 use pillion_cdc::{ConnectorConfig, Status};
-use pillion_client::{Client, ClientConfig, Header, NewTopic, ProducerConfig, ProducerRecord, SecurityConfig};
+use pillion_client::{
+    Client, ClientConfig, CommittedOffset, GroupMetadata, Header, NewTopic, ProducerConfig, ProducerRecord,
+    SecurityConfig,
+};
 use pillion_console::{Cluster, Console, ConsoleConfig, WatchedConnector};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -57,6 +60,25 @@ impl Scene {
 
     pub(crate) async fn get(&self, path: &str) -> Answer {
         get(&self.console, path).await
+    }
+
+    /// Sends a change as the console's own page does.
+    pub(crate) async fn post(&self, path: &str, body: Value) -> Answer {
+        post(&self.console, path, "x-pillion-console: 1\r\n", &body.to_string()).await
+    }
+
+    pub(crate) async fn commit(&self, group: &str, topic: &str, offset: i64) {
+        let committed =
+            CommittedOffset { topic: topic.to_owned(), partition: 0, offset, leader_epoch: -1, metadata: None };
+        self.client.commit_offsets(&GroupMetadata::outside(group), vec![committed]).await.unwrap();
+    }
+
+    /// A second console that knows the broker only by its address, as with `pillion cdc`.
+    pub(crate) async fn remote_console(&self) -> Console {
+        let remote = console(&[]).await;
+        let bootstrap_servers = vec![self.broker.address().to_string()];
+        remote.watched().show_cluster(Cluster { bootstrap_servers, security: SecurityConfig::default() });
+        remote
     }
 
     /// Asks until the answer is the one waited for.
