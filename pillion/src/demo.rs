@@ -15,17 +15,16 @@ mod services;
 mod setting_up;
 mod show;
 mod started;
-mod traces;
 
 use std::path::PathBuf;
 
 use anyhow::Result;
 
 pub(crate) use fault::Fault;
-pub(crate) use traces::{TraceAddress, TraceView};
 
 use crate::embedded_postgres::EmbeddedPostgresOptions;
 use crate::signals;
+pub(crate) use crate::trace_view::{TraceAddress, TraceView};
 
 /// What to show.
 #[derive(Debug)]
@@ -42,6 +41,8 @@ pub(crate) struct DemoOptions {
     pub(crate) listen: String,
     /// Where traces are shown; `None` where they go elsewhere or nobody wants them.
     pub(crate) traces: Option<TraceAddress>,
+    /// The traces that the console shows.
+    pub(crate) trace_store: Option<pillion_console::TraceStore>,
     /// The PostgreSQL to start.
     pub(crate) postgres: EmbeddedPostgresOptions,
 }

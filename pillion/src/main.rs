@@ -19,6 +19,7 @@ mod initial_topics;
 mod reloading;
 mod sidecar;
 mod signals;
+mod trace_view;
 
 use std::io;
 use std::process::ExitCode;

@@ -133,6 +133,13 @@ impl Sidecar {
         self.connectors.watched.show_sagas(url);
     }
 
+    /// Shows these traces in the console, if there is one.
+    pub(crate) fn show_traces(&self, traces: &pillion_console::TraceStore) {
+        if let Some(console) = &self.console {
+            console.show_traces(traces);
+        }
+    }
+
     /// Prints the address the broker's first listener is bound to: the first line on standard output, for scripts.
     pub(crate) fn announce(&self) -> Result<()> {
         let Some(broker) = &self.broker else { return Ok(()) };

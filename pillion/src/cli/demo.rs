@@ -49,6 +49,7 @@ impl Arguments {
         let traces = TraceView::start_if_wanted(&settings)?;
         let options = DemoOptions {
             traces: traces.as_ref().map(TraceView::address),
+            trace_store: traces.as_ref().map(TraceView::store),
             once: self.once,
             fault: self.fault,
             services_directory: self.services_dir,

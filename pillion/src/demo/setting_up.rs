@@ -104,8 +104,10 @@ pub(super) async fn set_up(started: &mut Started, options: DemoOptions, programs
     if let Some(broker) = configuration.broker.as_mut().filter(|_| options.traces.is_some()) {
         broker.span_mode = BrokerSpanMode::Sampled;
     }
-    configuration.console.trace_url = options.traces.map(TraceAddress::page_of_a_trace);
     let sidecar = started.sidecar.insert(Sidecar::start(configuration).await?);
+    if let Some(store) = &options.trace_store {
+        sidecar.show_traces(store);
+    }
     let broker = sidecar.broker_address().context("the broker has an address")?.to_string();
     tokio::select! {
         streaming = wait_until_streaming(&statuses) => streaming?,

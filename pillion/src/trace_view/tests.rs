@@ -22,7 +22,7 @@ fn get(view: &TraceView, path: &str) -> String {
 
 #[test]
 fn spans_of_a_process_are_on_the_page_once_they_are_flushed() {
-    let view = TraceView::start().unwrap();
+    let view = TraceView::start(0).unwrap();
     let mut settings = TelemetrySettings::from_lookup("order", "1", |_| None).unwrap();
     view.take_spans_of(&mut settings);
     let pipeline = SpanPipeline::start(&settings).unwrap().unwrap();
@@ -35,13 +35,11 @@ fn spans_of_a_process_are_on_the_page_once_they_are_flushed() {
     let id = list.split(r#""traceId":""#).nth(1).and_then(|rest| rest.get(..32)).unwrap();
     let trace = get(&view, &format!("/api/traces/{id}"));
     assert!(trace.contains("</script> is only text") && trace.contains("application/json"), "{trace}");
-    let page = get(&view, &format!("/traces/{id}"));
-    assert!(page.contains("content-security-policy: default-src 'none'") && page.contains("/traces.js"), "{page}");
 }
 
 #[test]
 fn what_is_no_trace_is_not_found_and_what_is_no_otlp_refused() {
-    let view = TraceView::start().unwrap();
+    let view = TraceView::start(0).unwrap();
     for path in ["/api/traces/abc", "/api/traces/4bf92f3577b34da6a3ce929d0e0e4736", "/elsewhere"] {
         assert!(get(&view, path).starts_with("HTTP/1.1 404"), "{path}");
     }
@@ -54,14 +52,14 @@ fn what_is_no_trace_is_not_found_and_what_is_no_otlp_refused() {
 
 #[test]
 fn a_page_that_comes_by_another_name_is_turned_away() {
-    let view = TraceView::start().unwrap();
+    let view = TraceView::start(0).unwrap();
     let answer = ask(&view, "GET /api/traces HTTP/1.1\r\nhost: rebound.example\r\nconnection: close\r\n\r\n");
     assert!(answer.starts_with("HTTP/1.1 403"), "{answer}");
 }
 
 #[test]
 fn services_are_told_where_to_send_and_by_what() {
-    let view = TraceView::start().unwrap();
+    let view = TraceView::start(0).unwrap();
     let environment = view.address().environment();
     let settings = TelemetrySettings::from_lookup("order", "1", |name| {
         environment.iter().find(|(variable, _)| *variable == name).map(|(_, value)| value.clone())

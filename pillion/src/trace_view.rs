@@ -1,32 +1,18 @@
-//! The demo's own trace view: takes in the spans of its services and of its own process, and shows them in a browser.
+//! The OTLP receiver of `pillion dev` and `pillion demo`, whose traces the console shows.
 //!
-//! ```text
-//! services, own process ─ OTLP: POST /v1/traces ─ store (bounded, oldest out) ─ /api/traces ─ page /traces
-//! ```
-//! By HTTP with protobuf, not gRPC: the page needs an HTTP/1.1 server anyway, and every exporter here speaks it, so that
-//! one port does for all and the binary carries no HTTP/2 server. On a thread and an event loop of its own, which end
-//! after everything that sends spans has ended.
-//!
-//! Invariant: it listens on this machine only, and what it keeps is bounded, whatever it is sent.
-
-mod intake;
-mod routes;
-mod store;
-mod view;
+//! It listens on loopback only. It has its own thread and event loop, so that it starts before and ends after everything
+//! that exports spans to it, including this process.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use parking_lot::Mutex;
+use pillion_console::TraceStore;
 use pillion_trace_context::telemetry::{CollectorSettings, ExportSettings, Protocol, TelemetrySettings};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
-
-use store::Store;
 
 /// A span is on the page this soon after it has ended: a person is waiting for it.
 const SENT_EVERY: Duration = Duration::from_millis(200);
@@ -35,6 +21,7 @@ const SENT_EVERY: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub(crate) struct TraceView {
     address: TraceAddress,
+    store: TraceStore,
     stop: CancellationToken,
     thread: Option<JoinHandle<()>>,
 }
@@ -51,29 +38,39 @@ impl TraceView {
     pub(crate) fn start_if_wanted(settings: &TelemetrySettings) -> Result<Option<Self>> {
         let says = |name: &str, value: &str| std::env::var(name).is_ok_and(|said| said.eq_ignore_ascii_case(value));
         let is_unwanted = says("OTEL_SDK_DISABLED", "true") || says("OTEL_TRACES_EXPORTER", "none");
-        if settings.export.is_some() || is_unwanted { Ok(None) } else { Self::start().map(Some) }
+        if settings.export.is_some() || is_unwanted { Ok(None) } else { Self::start(0).map(Some) }
     }
 
-    fn start() -> Result<Self> {
+    /// Starts the receiver on `port`; 0 picks a free one.
+    ///
+    /// # Errors
+    /// If the port is in use, or no thread can be started.
+    pub(crate) fn start(port: u16) -> Result<Self> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.context("cannot start the trace view's event loop")?;
-        let listener = runtime.block_on(TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));
-        let listener = listener.context("the trace view finds no free port")?;
+        let runtime = runtime.context("cannot start the trace receiver's event loop")?;
+        let listener = runtime.block_on(TcpListener::bind((Ipv4Addr::LOCALHOST, port)));
+        let listener = listener.with_context(|| format!("the trace receiver cannot listen on 127.0.0.1:{port}"))?;
         let address = TraceAddress(listener.local_addr()?);
         let stop = CancellationToken::new();
         let told = stop.clone();
+        let store = TraceStore::new(address.0);
+        let router = store.receiver_routes();
         let work = move || {
-            let router = routes::router(Arc::new(Mutex::new(Store::default())));
             runtime.block_on(pillion_console::serve_routes(listener, router, TaskTracker::new(), told));
         };
         let thread = std::thread::Builder::new().name("trace-view".to_owned()).spawn(work);
-        let thread = thread.context("cannot start the trace view's thread")?;
-        Ok(Self { address, stop, thread: Some(thread) })
+        let thread = thread.context("cannot start the trace receiver's thread")?;
+        Ok(Self { address, store, stop, thread: Some(thread) })
     }
 
     /// Where it is.
     pub(crate) fn address(&self) -> TraceAddress {
         self.address
+    }
+
+    /// The traces that it has received.
+    pub(crate) fn store(&self) -> TraceStore {
+        self.store.clone()
     }
 
     /// Lets this process's own spans come here.
@@ -95,20 +92,15 @@ impl Drop for TraceView {
     fn drop(&mut self) {
         self.stop.cancel();
         if let Some(Err(_)) = self.thread.take().map(JoinHandle::join) {
-            tracing::warn!("the trace view's thread panicked");
+            tracing::warn!("the trace receiver's thread panicked");
         }
     }
 }
 
 impl TraceAddress {
-    /// The page for a person.
+    /// An address that redirects to the console's list of traces.
     pub(crate) fn page(self) -> String {
         format!("http://{}/traces", self.0)
-    }
-
-    /// A trace's own page, with `{traceId}` in the place of its id.
-    pub(crate) fn page_of_a_trace(self) -> String {
-        format!("http://{}/traces/{{traceId}}", self.0)
     }
 
     /// What makes a service send its spans here.
