@@ -5,6 +5,8 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::Args;
+use pillion_console::TraceStore;
+use pillion_trace_context::telemetry::TelemetrySettings;
 
 use super::flags::{BrokerFlags, ConfigurationFlags};
 use super::process::{self, Kind};
@@ -12,18 +14,23 @@ use crate::config::{self, Layers, Parts};
 use crate::embedded_postgres::{BinarySource, EmbeddedPostgres, EmbeddedPostgresOptions};
 use crate::sidecar::Sidecar;
 use crate::signals;
+use crate::trace_view::TraceView;
 
-/// Run broker and connector with an embedded PostgreSQL, for developing a service
+/// Run the broker and the connector with an embedded PostgreSQL and a trace view, for local development
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion dev                                       everything temporary, removed at the end
-  pillion dev --data-dir ./dev --postgres-port 5433
+  pillion dev                                       temporary data, removed on exit
+  pillion dev --data-dir ./dev --postgres-port 5433 --otlp-port 4318
   pillion dev --table orders.outbox --table payments.outbox
 
-PostgreSQL is found on this machine, else fetched once (about 15 MB); it listens on 127.0.0.1
-and is yours to use. The first line on standard output is the broker's address, the next ones
-are commands to try.")]
+An installed PostgreSQL is used if there is one; otherwise it is downloaded once (about 15 MB).
+It listens on 127.0.0.1, and your service can use it. The first line on standard output is the
+broker's address.
+
+The web console shows the traces that your service exports with OTLP over HTTP; the variables
+to set are printed at startup. The receiver is not started if OTEL_* variables send traces
+elsewhere or disable them, unless --otlp-port is given.")]
 pub(super) struct Arguments {
     #[command(flatten)]
     broker: BrokerFlags,
@@ -32,6 +39,9 @@ pub(super) struct Arguments {
     /// Outbox table; may be repeated [default: public.outbox]
     #[arg(long = "table", value_name = "[SCHEMA.]TABLE")]
     tables: Vec<String>,
+    /// Port of the OTLP/HTTP trace receiver on 127.0.0.1 [default: a free port]
+    #[arg(long, value_name = "PORT")]
+    otlp_port: Option<u16>,
     #[command(flatten)]
     configuration: ConfigurationFlags,
 }
@@ -39,10 +49,10 @@ pub(super) struct Arguments {
 /// Flags of commands that start a PostgreSQL.
 #[derive(Debug, Args)]
 pub(super) struct PostgresFlags {
-    /// Which PostgreSQL programs: auto (found here, else fetched), fetch, or a directory with `postgres` and `initdb`
+    /// PostgreSQL binaries: auto (installed ones, or else a download), fetch (always download), or a directory with `postgres` and `initdb`
     #[arg(long, value_name = "auto|fetch|DIR", env = "PILLION_POSTGRES_BINARIES", default_value = "auto")]
     postgres_binaries: BinarySource,
-    /// Port of the PostgreSQL on 127.0.0.1; 0 picks a free one
+    /// PostgreSQL port on 127.0.0.1; 0 picks a free port
     #[arg(long, value_name = "PORT", default_value_t = 0)]
     postgres_port: u16,
 }
@@ -56,10 +66,22 @@ impl PostgresFlags {
 
 impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
-        process::run(Kind::Conversation, self.run())
+        // The receiver is dropped last, after this process has flushed its spans.
+        let traces = match self.otlp_port {
+            Some(port) => Some(TraceView::start(port).context("cannot use --otlp-port")?),
+            None => {
+                TraceView::start_if_wanted(&TelemetrySettings::from_environment("pillion", env!("CARGO_PKG_VERSION"))?)?
+            }
+        };
+        let adjust = |settings: &mut TelemetrySettings| {
+            if let Some(traces) = traces.as_ref().filter(|_| settings.export.is_none()) {
+                traces.take_spans_of(settings);
+            }
+        };
+        process::run_adjusted(Kind::Conversation, None, adjust, self.run(traces.as_ref().map(TraceView::store)))
     }
 
-    async fn run(mut self) -> Result<()> {
+    async fn run(mut self, traces: Option<TraceStore>) -> Result<()> {
         let stop = signals::stop_on_signal()?;
         let parts = Parts { broker: true, connector: true };
         let kept = self.broker.data_dir.take();
@@ -78,7 +100,10 @@ impl Arguments {
         let served = async {
             let configuration = self.configuration.read(parts, |layers| self.add_to(layers, &url))?;
             let mut sidecar = Sidecar::start(configuration).await?;
-            let outcome = match sidecar.announce().and_then(|()| print_addresses(&sidecar, &url)) {
+            if let Some(traces) = &traces {
+                sidecar.show_traces(traces);
+            }
+            let outcome = match sidecar.announce().and_then(|()| print_addresses(&sidecar, &url, traces.as_ref())) {
                 Ok(()) => tokio::select! {
                     () = stop.cancelled() => Ok(()),
                     ended = sidecar.ended() => ended,
@@ -108,22 +133,32 @@ impl Default for PostgresFlags {
     }
 }
 
-fn print_addresses(sidecar: &Sidecar, url: &str) -> Result<()> {
-    let address = sidecar.broker_address().context("the broker has an address")?;
+fn print_addresses(sidecar: &Sidecar, url: &str, traces: Option<&TraceStore>) -> Result<()> {
+    let address = sidecar.broker_address().context("the broker has no address")?;
     let mut stdout = std::io::stdout().lock();
+    writeln!(stdout, "\nPostgreSQL  {url}\nKafka       {address}")?;
+    if let Some(console) = sidecar.console_address() {
+        writeln!(stdout, "Console     http://{console}")?;
+        if let Some(endpoint) = traces.map(TraceStore::endpoint) {
+            writeln!(
+                stdout,
+                "Traces      http://{console}/#/traces
+
+To see your service's traces, start it with:
+  export OTEL_EXPORTER_OTLP_ENDPOINT={endpoint} OTEL_EXPORTER_OTLP_PROTOCOL=http/protobuf"
+            )?;
+        }
+    }
     writeln!(
         stdout,
         "
-PostgreSQL  {url}
-Kafka       {address}
-
 Write an event:
   psql '{url}' -c \"INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload) VALUES (gen_random_uuid(), 'order', '42', 'OrderPlaced', '{{}}')\"
 Read it:
   kcat -b {address} -C -t outbox.event.order
-  pillion consume outbox.event.order -b {address} --json
+  pillion consume outbox.event.order -b {address} --read-committed --json
 
-Ctrl-C stops everything."
+Press Ctrl-C to stop."
     )?;
     stdout.flush()?;
     Ok(())

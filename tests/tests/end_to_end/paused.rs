@@ -1,4 +1,4 @@
-//! `on.failure=pause`: a failed connector is reported and retried while everything else keeps running.
+//! Paused connectors: after a failure with `on.failure=pause`, and on request. Everything else keeps running.
 
 use std::path::Path;
 
@@ -10,7 +10,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use tokio_postgres::Client;
 
-use super::console::{console, get};
+use super::console::{console, get, post};
 use super::sidecar::output;
 
 /// `pillion run` with `on.failure=pause`.
@@ -172,4 +172,62 @@ async fn the_shipped_configuration_files_pause() -> Result<()> {
         assert!(connectors > 0 && counts == [connectors; 2], "{file}");
     }
     Ok(())
+}
+
+/// Pauses and resumes the connector several times while rows are being written, and checks the topic.
+async fn pause_and_resume(settings: &[&str]) -> Result<()> {
+    const ROUNDS: u64 = 3;
+    const ROWS: u64 = 40;
+    let postgres = Server::start().await?;
+    let client = postgres.connect().await?;
+    let arguments = [&["--auto-init", "--set=ui.allow.writes=true"], settings].concat();
+    let mut pillion = Running::start(&postgres, &arguments).await?;
+    pillion.until_ready().await?;
+    pillion.command(&["topic", "create", "outbox.event.order", "-p", "1"]).await?;
+    let write = async |keys: std::ops::Range<u64>| {
+        for key in keys {
+            insert(&client, "outbox", "order", &key.to_string(), 1).await?;
+        }
+        Ok::<_, anyhow::Error>(())
+    };
+    let request = async |action: &str| {
+        let answer = post(&pillion.console, &format!("/api/connector/{action}"), r#"{"name":"default"}"#).await?;
+        ensure!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+        Ok(())
+    };
+    for first in (0..ROUNDS).map(|round| round * ROWS) {
+        write(first..first + 10).await?;
+        pillion.until_metric("published_events_total", "default", first + 1).await?;
+        tokio::try_join!(write(first + 10..first + 30), request("pause"))?;
+        let is_stopped = || async {
+            Ok(get(&pillion.console, "/api/connectors").await?.contains(r#""state":"stopped""#).then_some(()))
+        };
+        wait_for("the connector to stop", is_stopped).await?;
+        let published = pillion.metric("published_events_total", "default").await?;
+        write(first + 30..first + ROWS).await?;
+        assert_eq!(pillion.metric("suspended", "default").await?, 1);
+        assert_eq!(pillion.metric("paused", "default").await?, 0, "a requested pause is not a failure");
+        assert!(pillion.is_ready("").await?);
+        assert_eq!(pillion.metric("published_events_total", "default").await?, published);
+        request("resume").await?;
+    }
+    let consume = ["consume", "outbox.event.order", "-o", "start", "--read-committed", "--exit-at-end", "-f", "%k "];
+    let last = format!(" {} ", ROUNDS * ROWS - 1);
+    let keys = wait_for("the last row", || async {
+        Ok(Some(pillion.command(&consume).await?).filter(|keys| keys.contains(&last)))
+    });
+    let keys = keys.await.with_context(|| pillion.program.log())?;
+    assert_eq!(keys, (0..ROUNDS * ROWS).map(|key| format!("{key} ")).collect::<String>());
+    request("pause").await?;
+    pillion.program.terminate().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_requested_pause_neither_loses_nor_repeats_a_row() -> Result<()> {
+    pause_and_resume(&["--set=on.failure=stop"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_requested_pause_neither_loses_nor_repeats_a_polled_row() -> Result<()> {
+    pause_and_resume(&["--set=source.mode=polling", "--set=poll.interval.ms=20"]).await
 }
