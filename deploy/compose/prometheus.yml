@@ -1,4 +1,4 @@
-# What Prometheus asks in docker-compose.yml's profile `metrics`.
+# Scrape targets for the `metrics` profile of docker-compose.yml.
 
 global:
   scrape_interval: 5s
@@ -7,7 +7,7 @@ scrape_configs:
   - job_name: pillion
     static_configs:
       - targets: [pillion:9181]
-  # What the services send to the collector. Its label `job` is the service.
+  # The metrics that the services export to the collector. The label `job` is the service's name.
   - job_name: otel-collector
     honor_labels: true
     static_configs:

@@ -4,8 +4,8 @@
 #   kubectl create secret generic payment-database --from-literal=url=postgresql://payment:secret@payment-db:5432/payment
 #   kubectl apply -f deploy/kubernetes/shared-broker.yaml
 #
-# Of a service's three connectors one has the replication slot; the others wait for it and take over when its pod goes.
-# They are ready while they wait. To use an Apache Kafka cluster, leave the first two objects out and set
+# One of a service's three connectors holds the replication slot. The others are standbys, which report ready and take
+# over when its pod fails. To use an Apache Kafka cluster, remove the first two objects and set
 # PILLION_BOOTSTRAP and KAFKA_BOOTSTRAP_SERVERS to its address.
 apiVersion: v1
 kind: Service
@@ -45,7 +45,7 @@ spec:
           args:
             - broker
             - --data-dir=/var/lib/pillion
-            # Clients are told the Service's name, not the pod's.
+            # The broker advertises the Service's name, not the pod's.
             - --listener=SERVICE://0.0.0.0:9092=pillion-broker:9092
             # Probes and Prometheus reach only health and metrics. The web console stays on the pod's loopback:
             # kubectl port-forward pillion-broker-0 9180
@@ -137,7 +137,7 @@ spec:
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
           volumeMounts:
-            # TLS to Postgres goes through a socket in a folder of its own.
+            # TLS to PostgreSQL needs a temporary directory for a Unix socket.
             - { name: scratch, mountPath: /tmp }
       volumes:
         - name: scratch
@@ -220,7 +220,7 @@ spec:
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
           volumeMounts:
-            # TLS to Postgres goes through a socket in a folder of its own.
+            # TLS to PostgreSQL needs a temporary directory for a Unix socket.
             - { name: scratch, mountPath: /tmp }
       volumes:
         - name: scratch

@@ -1,12 +1,12 @@
-# Pillion beside a service, in its pod: broker, connector and one volume. For a service that others in the same pod, or
-# nobody yet, reads from; `shared-broker.yaml` has one broker for several pods.
+# Pillion as a sidecar: the broker, the connector and one volume in the service's pod. Only consumers in the same pod
+# can reach the broker. `shared-broker.yaml` has one broker for several pods.
 #
 #   kubectl create secret generic order-database --from-literal=url=postgresql://order:secret@order-db:5432/order
 #   kubectl apply -f deploy/kubernetes/sidecar.yaml
 #
 # It is a native sidecar (an init container with restartPolicy Always, Kubernetes 1.29 or later): it is ready before the
-# service starts, outlives it at the end, and is restarted by itself. One replica: the volume has one broker's log.
-# Postgres must run with wal_level=logical; `pillion doctor` says what else it lacks.
+# service starts, stops after it, and is restarted independently. Keep one replica: the volume holds one broker's log.
+# PostgreSQL must run with wal_level=logical; `pillion doctor` checks the rest of the setup.
 apiVersion: v1
 kind: Service
 metadata:
@@ -35,7 +35,7 @@ spec:
         prometheus.io/port: "9181"
         prometheus.io/path: /metrics
     spec:
-      # Longer than the service's and the broker's own stops together: a clean stop needs no recovery at the next start.
+      # Long enough for the service and then the broker to shut down, so that the next start needs no recovery.
       terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
@@ -51,7 +51,7 @@ spec:
             - run
             - --data-dir=/var/lib/pillion
             - --listen=127.0.0.1:9092
-            # Makes table, publication and slot at the first start. With a role that may not, `pillion outbox init` once.
+            # Creates the table, publication and slot. If the role lacks the privileges, run `pillion outbox init` once.
             - --auto-init
             # A failed connector is reported and retried, while the broker keeps running.
             - --set=on.failure=pause
@@ -88,7 +88,7 @@ spec:
             capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: pillion, mountPath: /var/lib/pillion }
-            # TLS to Postgres goes through a socket in a folder of its own.
+            # TLS to PostgreSQL needs a temporary directory for a Unix socket.
             - { name: scratch, mountPath: /tmp }
       containers:
         - name: order
