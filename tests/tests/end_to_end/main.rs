@@ -23,6 +23,7 @@ mod libpq;
 mod log_verify;
 mod looking_after;
 mod managed_kafka;
+mod minimal_saga;
 mod outbox_examples;
 mod paused;
 mod saga;
