@@ -1,27 +1,25 @@
-# The whole story on one machine: a shop of eight services with their outboxes in Postgres, pillion between them, and
-# their traces in Jaeger.
+# The demo shop: eight services with their outboxes in PostgreSQL, pillion as the broker and the connector, and Jaeger.
 #
 #   docker compose up --build --wait
-#   docker compose run --rm orders             places orders in both styles of saga, so that there is something to see
+#   docker compose run --rm orders             place a few sample orders
+#   docker compose down                        stop; add -v to delete the data
 #
-#   http://localhost:8080                      the shop: place an order, watch its saga
-#   http://localhost:16686                     Jaeger: look for the traceId of an order
-#   http://localhost:9180                      pillion: topics, messages, groups, connectors, sagas
-#   kcat -b localhost:9092 -L                  the topics, from this machine
+#   http://localhost:8080                      the shop: place an order, follow its saga and open its trace
+#   http://localhost:16686                     Jaeger
+#   http://localhost:9180                      pillion's web console
+#   kcat -b localhost:9092 -L                  list the topics from the host
 #   psql postgresql://shop:shop@localhost:15432/order
 #
-#   docker compose down                        data stays; `down -v` removes it
+# To run the same services and connectors with Apache Kafka as the broker:
 #
-# With Apache Kafka in place of pillion's broker, services and connectors as they are:
-#
-#   docker compose down -v                     what was published and read is counted for one broker
+#   docker compose down -v                     stored offsets are valid for one broker only
 #   export BROKER=kafka:9092 COMPOSE_PROFILES=kafka
 #   docker compose up --build --wait
 #
-# With Prometheus at http://localhost:9090: docker compose --profile metrics up --build --wait
+# To add Prometheus at http://localhost:9090: docker compose --profile metrics up --build --wait
 #
-# Published ports are bound to this machine only; KAFKA_PORT, SHOP_PORT, PILLION_PORT, JAEGER_PORT, POSTGRES_PORT,
-# OTLP_GRPC_PORT, OTLP_HTTP_PORT and PROMETHEUS_PORT move them.
+# Ports are published on 127.0.0.1 only. To change them, set KAFKA_PORT, SHOP_PORT, PILLION_PORT, JAEGER_PORT,
+# POSTGRES_PORT, OTLP_GRPC_PORT, OTLP_HTTP_PORT or PROMETHEUS_PORT.
 
 name: pillion
 
@@ -30,24 +28,24 @@ x-probe: &probe
   timeout: 3s
   retries: 90
 
-# Each service that keeps something has a database server of its own.
+# Each stateful service has its own database server.
 x-database: &database
   image: postgres:17.10
-  command: [postgres, -c, wal_level=logical] # what an outbox connector needs, and not the default
+  command: [postgres, -c, wal_level=logical] # the outbox connector needs logical replication
   mem_limit: 512m
   environment: &database-environment
     POSTGRES_USER: shop
     POSTGRES_PASSWORD: shop
   healthcheck:
     <<: *probe
-    # Over TCP: while the image sets the database up, it listens on its socket only.
+    # Check over TCP, because the server listens only on its Unix socket during initialization.
     test: [CMD, pg_isready, -h, 127.0.0.1, -U, shop, -d, postgres]
 
 x-service-environment: &service-environment
   KAFKA_BOOTSTRAP_SERVERS: ${BROKER:-pillion:9092}
   HTTP_LISTEN: 0.0.0.0:8080
   OTEL_EXPORTER_OTLP_ENDPOINT: http://otel-collector:4317
-  OTEL_METRICS_EXPORTER: otlp # requests and events: rates, errors and durations
+  OTEL_METRICS_EXPORTER: otlp # rates, errors and durations of requests and events
   OTEL_METRIC_EXPORT_INTERVAL: "5000"
 
 x-service: &service
@@ -96,10 +94,11 @@ services:
     volumes: [history-db:/var/lib/postgresql/data]
 
   pillion:
+    # The demo profile builds quickly and runs slowly. Set PILLION_BUILD_PROFILE=release for optimised images.
     image: pillion:${PILLION_BUILD_PROFILE:-demo}
     build: { context: ., args: { PROFILE: "${PILLION_BUILD_PROFILE:-demo}" } }
-    # One broker, two ways in: containers are told to come to pillion:9092, this machine to 127.0.0.1:9092. Four
-    # connectors, one for each outbox; BROKER sends what they publish elsewhere.
+    # The broker advertises pillion:9092 to containers and 127.0.0.1:9092 to the host. There is one connector for each
+    # of the four outboxes. Set BROKER to make them publish to another broker.
     command:
       - run
       - --config=/etc/pillion.toml
@@ -163,12 +162,12 @@ services:
     environment: { <<: *service-environment, DATABASE_URL: "postgresql://shop:shop@history-db:5432/history" }
     depends_on: { <<: *service-needs, history-db: { condition: service_healthy } }
 
-  # Keeps nothing: what it has to do stands in the log.
+  # The mailer has no database. It reads its work from the topics.
   mailer:
     <<: *service
     command: [mailer]
 
-  # What a browser talks to.
+  # The storefront serves the shop's page and forwards its requests.
   storefront:
     <<: *service
     build: { context: ., target: saga, args: { PROFILE: "${PILLION_BUILD_PROFILE:-demo}" } }
@@ -179,6 +178,9 @@ services:
       CUSTOMER_URL: http://customer:8080
       HISTORY_URL: http://history:8080
       LOYALTY_URL: http://loyalty:8080
+      # The browser follows these links, so they use the published ports.
+      TRACE_URL: http://localhost:${JAEGER_PORT:-16686}/trace/{traceId}
+      CONSOLE_URL: http://localhost:${PILLION_PORT:-9180}
     ports:
       - 127.0.0.1:${SHOP_PORT:-8080}:8080
 
@@ -252,7 +254,7 @@ services:
     depends_on:
       jaeger: { condition: service_healthy }
 
-  # The collector's image holds no program that could ask whether it is well: this one asks from within its network.
+  # The collector's image has no tool for a health check, so this container runs one in the collector's network.
   otel-collector-ready:
     image: busybox:1.37.0
     mem_limit: 32m
@@ -268,7 +270,7 @@ services:
   jaeger:
     image: jaegertracing/jaeger:2.13.0
     mem_limit: 1g
-    command: [--set=extensions.jaeger_query.enable_tracing=false] # else its own queries show up as traces of `jaeger`
+    command: [--set=extensions.jaeger_query.enable_tracing=false] # otherwise Jaeger traces its own queries
     ports:
       - 127.0.0.1:${JAEGER_PORT:-16686}:16686
     healthcheck:

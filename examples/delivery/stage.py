@@ -42,9 +42,9 @@ class Stage:
         print(f"{ORDERS} orders are placed; a worker bills them, and is killed when {crash}", flush=True)
         died = self.worker("crashes")
         if died != -signal.SIGKILL:
-            sys.exit(f"the worker was to be killed, and ended with {died}")
+            sys.exit(f"the worker should have been killed, but exited with {died}")
         if ended := self.worker("survives"):
-            sys.exit(f"the second worker was to bill the rest, and ended with {ended}")
+            sys.exit(f"the second worker failed with exit code {ended}")
         self.report(may_lose, may_repeat)
 
     def worker(self, fate):
@@ -55,11 +55,11 @@ class Stage:
         written = Counter(self.read_bills("read_uncommitted"))
         lost = [number for number in range(1, ORDERS + 1) if bills[str(number)] == 0]
         repeated = [int(number) for number, times in bills.items() if times > 1]
-        print(f"bills of a second worker and the first: {bills.total()}; lost: {lost or 'none'}; repeated: {repeated or 'none'}")
+        print(f"bills sent by both workers: {bills.total()}; lost: {lost or 'none'}; repeated: {repeated or 'none'}")
         if aborted := sorted((written - bills).elements()):
-            print(f"in the log and in no transaction that committed, so only a read_uncommitted reader sees it: {aborted}")
+            print(f"aborted, and visible only to read_uncommitted consumers: {aborted}")
         is_as_promised = bool(lost) == may_lose and bool(repeated) == may_repeat
-        sys.exit(0 if is_as_promised else "this is not what was promised")
+        sys.exit(0 if is_as_promised else "the result does not match the delivery guarantee")
 
     def consumer(self):
         consumer = Consumer({
@@ -107,7 +107,7 @@ def receive(consumer, end=False):
     while True:
         record = consumer.poll(WAIT_S)
         if record is None:
-            sys.exit(f"nothing came in {WAIT_S} s")
+            sys.exit(f"no record arrived within {WAIT_S} s")
         if not record.error():
             return record
         if end and record.error().name() == "_PARTITION_EOF":

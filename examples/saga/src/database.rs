@@ -52,7 +52,7 @@ impl Database {
         let database = Database::connect(settings, name)?;
         let schema = &settings.database_schema;
         let tables = format!("CREATE SCHEMA IF NOT EXISTS \"{schema}\";\n{MESSAGING_TABLES}\n{tables_sql}");
-        database.create_tables(name, &tables).await.with_context(|| format!("creating the tables of {name}"))?;
+        database.create_tables(name, &tables).await.with_context(|| format!("cannot create the tables of {name}"))?;
         Ok(database)
     }
 
@@ -88,7 +88,7 @@ impl Database {
     /// # Errors
     /// When none becomes free or can be opened within [`STATEMENT_LIMIT`].
     pub async fn connection(&self) -> Result<Object> {
-        self.pool.get().await.context("no connection to the database")
+        self.pool.get().await.context("cannot get a database connection")
     }
 
     /// Outside of any trace: this is nobody's request.

@@ -13,6 +13,7 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
+use opentelemetry::trace::TraceContextExt as _;
 use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
@@ -64,6 +65,8 @@ pub fn stop_on_signal() -> Result<CancellationToken> {
 }
 
 /// The request's span, a child of the caller's `traceparent` if it sent one.
+///
+/// A read never starts a sampled trace: pages poll, and their traces would bury those of the orders.
 async fn traced_request(route: Option<MatchedPath>, request: Request, next: Next) -> Response {
     let method = request.method().clone();
     let route = route.as_ref().map_or("", |route| route.as_str());
@@ -78,8 +81,12 @@ async fn traced_request(route: Option<MatchedPath>, request: Request, next: Next
         error.type = tracing::field::Empty,
     );
     let headers = request.headers().iter().filter_map(|(name, value)| Some((name.as_str(), value.to_str().ok()?)));
+    let mut parent = trace_context::remote(headers);
+    if method.is_safe() && !parent.span().span_context().is_valid() {
+        parent = trace_context::unsampled();
+    }
     // Refused only for a span that is filtered out, which then needs no parent either.
-    let _ = span.set_parent(trace_context::remote(headers));
+    let _ = span.set_parent(parent);
     let answer = async {
         match tokio::time::timeout(REQUEST_LIMIT, next.run(request)).await {
             Ok(response) => response,
@@ -108,7 +115,7 @@ impl IntoResponse for Failure {
         error!(error = %format_args!("{:#}", self.0));
         // A handler runs in the request's span.
         record_exception(&Span::current(), &self.0);
-        let body = json!({ "error": "the request could not be carried out, see the service's log" });
+        let body = json!({ "error": "internal error; see the service's log" });
         (StatusCode::INTERNAL_SERVER_ERROR, Json(body)).into_response()
     }
 }

@@ -41,7 +41,7 @@ async fn run(settings: &Settings) -> Result<()> {
     let locking = match variable("STOCK_LOCKING", "optimistic".to_owned())?.as_str() {
         "optimistic" => Locking::Optimistic,
         "pessimistic" => Locking::Pessimistic,
-        other => bail!("STOCK_LOCKING={other}: give optimistic or pessimistic"),
+        other => bail!("STOCK_LOCKING={other} is invalid. Use optimistic or pessimistic"),
     };
     let database = Database::open(settings, SUBSCRIPTION.group, TABLES).await?;
     if settings.migrate_only {
@@ -80,7 +80,9 @@ async fn show_stock(State(database): State<Database>, Path(sku): Path<String>) -
     let connection = database.connection().await?;
     let row = query_opt(&connection, "SELECT available, version FROM stock WHERE sku = $1", &[&sku]).await?;
     let Some(row) = row else {
-        return Ok((StatusCode::NOT_FOUND, Json(json!({ "error": format!("there is no {sku}") }))).into_response());
+        return Ok(
+            (StatusCode::NOT_FOUND, Json(json!({ "error": format!("item {sku} does not exist") }))).into_response()
+        );
     };
     let (available, version): (i32, i32) = (row.try_get("available")?, row.try_get("version")?);
     Ok(Json(json!({ "sku": sku, "available": available, "version": version })).into_response())

@@ -101,7 +101,7 @@ pub async fn consume(
         () = stop.cancelled() => Ok(()),
         () = dispatch(subscription, settings, &finished, &queues) => Ok(()),
         ended = workers.join_next() => match ended {
-            Some(Err(panic)) => Err(panic).context("a worker broke off"),
+            Some(Err(panic)) => Err(panic).context("a worker panicked"),
             _ => Ok(()),
         },
     };
@@ -195,7 +195,7 @@ impl Finished {
             .and_then(|()| self.consumer.store_offsets(&offsets));
         if let Err(error) = stored {
             // The partition went to another instance, which does the same again; the inbox knows.
-            debug!("offset {next} of {}-{} is not stored: {error}", place.topic, place.partition);
+            debug!("cannot store offset {next} of {}-{}: {error}", place.topic, place.partition);
         }
     }
 }

@@ -82,7 +82,7 @@ async fn run(settings: &Settings) -> Result<()> {
     let orders =
         Orders { database: database.clone(), limits, group_commit: GroupCommit::start(database.clone(), limits) };
     let routes = Router::new()
-        .route("/orders", post(placing::place_order))
+        .route("/orders", post(placing::place_order).get(views::recent_orders))
         .route("/orders/{id}", get(views::show_order))
         .route("/sagas", get(views::list_sagas))
         .route("/sagas/{id}/resume", post(views::resume))

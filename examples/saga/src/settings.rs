@@ -53,14 +53,16 @@ impl Settings {
             match argument.as_str() {
                 "--migrate" => migrate_only = true,
                 other => {
-                    bail!("unknown argument {other}: the only one is --migrate, all else comes from the environment")
+                    bail!(
+                        "unknown argument {other}. The only flag is --migrate; other settings are environment variables"
+                    )
                 }
             }
         }
         let or_default = |name, default: &str| variable(name).unwrap_or_else(|| default.to_owned());
         let workers = parsed("WORKERS", variable("WORKERS"), WORKERS_DEFAULT)?;
         if !(1..=WORKERS_MAX).contains(&workers) {
-            bail!("WORKERS={workers}: give a number from 1 to {WORKERS_MAX}");
+            bail!("WORKERS={workers} is invalid. Use a number from 1 to {WORKERS_MAX}");
         }
         Ok(Settings {
             database_url: or_default("DATABASE_URL", ""),
@@ -78,7 +80,7 @@ impl Settings {
     /// When `DATABASE_URL` is not set.
     pub fn required_database_url(&self) -> Result<&str> {
         if self.database_url.is_empty() {
-            bail!("DATABASE_URL is not set: give it as postgresql://user@host:port/database");
+            bail!("DATABASE_URL is not set. Set it to postgresql://user@host:port/database");
         }
         Ok(&self.database_url)
     }
@@ -107,10 +109,7 @@ where
     T::Err: Display,
 {
     let Some(value) = value else { return Ok(default) };
-    value
-        .parse()
-        .map_err(|error: T::Err| anyhow!("{error}"))
-        .with_context(|| format!("{name}={value} is not understood"))
+    value.parse().map_err(|error: T::Err| anyhow!("{error}")).with_context(|| format!("{name}={value} is invalid"))
 }
 
 /// An empty variable counts as one that is not set, as compose files leave them.

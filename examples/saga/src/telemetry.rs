@@ -67,7 +67,7 @@ pub fn run(name: &'static str, service: impl Future<Output = Result<()>>) -> Res
         std::thread::spawn(move || drop(logs.map(|logs| logs.shutdown_with_timeout(FLUSH_LIMIT)))),
     ];
     if let Err(error) = spans.shutdown_with_timeout(FLUSH_LIMIT) {
-        warn!("the last spans are lost: {error}");
+        warn!("cannot export the last spans: {error}");
     }
     // They have had the time the spans took; a collector that does not answer gets no more than the limit in all.
     let began = Instant::now();
@@ -134,7 +134,7 @@ fn start(name: &'static str) -> Result<Providers> {
         ["TRACES", "METRICS", "LOGS"].into_iter().filter_map(|signal| setting(signal, "ENDPOINT", variable));
     if let Some(endpoint) = endpoints.find(|endpoint| !endpoint.contains("://")) {
         warn!(
-            "the OTLP endpoint {endpoint} has no scheme and is taken as http, unless OTEL_EXPORTER_OTLP_INSECURE=false"
+            "the OTLP endpoint {endpoint} has no scheme, so http is assumed unless OTEL_EXPORTER_OTLP_INSECURE=false"
         );
     }
     Ok(Providers { spans: provider, metrics, logs: records })

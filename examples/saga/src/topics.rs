@@ -45,7 +45,7 @@ pub async fn create(bootstrap_servers: &str, topics: &[String]) -> Result<()> {
             Ok(results) => {
                 for (topic, code) in results.into_iter().filter_map(Result::err) {
                     if code != RDKafkaErrorCode::TopicAlreadyExists {
-                        warn!("topic {topic} is not created: {code}");
+                        warn!("cannot create topic {topic}: {code}");
                     }
                 }
                 return Ok(());

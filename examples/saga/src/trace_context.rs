@@ -11,9 +11,10 @@ use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use opentelemetry::propagation::{TextMapCompositePropagator, TextMapPropagator as _};
-use opentelemetry::trace::{SpanContext, TraceContextExt as _};
+use opentelemetry::trace::{SpanContext, TraceContextExt as _, TraceState};
 use opentelemetry::{Context, TraceFlags, TraceId};
 use opentelemetry_sdk::propagation::{BaggagePropagator, TraceContextPropagator};
+use opentelemetry_sdk::trace::{IdGenerator as _, RandomIdGenerator};
 
 use formats::{CHOSEN, DEFAULT, Formats};
 
@@ -31,6 +32,14 @@ static PROPAGATOR: LazyLock<TextMapCompositePropagator> = LazyLock::new(|| {
 /// B3's headers in its place, the context holds no span, and what is started under it begins a new trace.
 pub fn remote<'a>(headers: impl IntoIterator<Item = (&'a str, &'a str)>) -> Context {
     extract(&CHOSEN, headers)
+}
+
+/// A parent that is not sampled. With the default sampler, no span below it is exported, here or in a called service.
+pub fn unsampled() -> Context {
+    let ids = RandomIdGenerator::default();
+    let parent =
+        SpanContext::new(ids.new_trace_id(), ids.new_span_id(), TraceFlags::NOT_SAMPLED, true, TraceState::NONE);
+    Context::new().with_remote_span_context(parent)
 }
 
 /// The current span's context as headers: `traceparent` first. None outside of any span; an empty one is never sent.

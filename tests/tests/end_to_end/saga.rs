@@ -51,7 +51,7 @@ async fn orders_in_both_styles_succeed_or_are_compensated_step_by_step() -> Resu
         let order = saga.ended(&missing).await?;
         assert_eq!(order["saga"]["state"], "COMPENSATED", "{order}");
         assert_eq!(steps(&order), ["payment SUCCEEDED", "stock FAILED", "payment UNDOING", "payment UNDONE"]);
-        assert_eq!(order["reason"], "there are not 1 of unicorn in stock");
+        assert_eq!(order["reason"], "not enough stock for 1 × unicorn");
         assert_eq!(payment(&saga, &missing).await?.as_deref(), Some("REFUNDED"));
 
         let order = saga.ended(&unreachable).await?;
@@ -154,9 +154,9 @@ async fn a_record_nothing_can_be_done_with_is_parked_and_holds_up_nobody() -> Re
         Ok((rows.len() == 12).then_some(rows))
     });
     let rows = rows.await?;
-    assert!(rows[0].get::<_, String>(0).contains("is not what it should be"), "{:?}", rows[0]);
+    assert!(rows[0].get::<_, String>(0).contains("is invalid"), "{:?}", rows[0]);
     assert!(rows[11].get::<_, String>(0).contains("is not a UUID"), "{:?}", rows[11]);
-    assert!(saga.log("payment").contains("a person must look at it"));
+    assert!(saga.log("payment").contains("for manual review"));
     Ok(())
 }
 

@@ -14,7 +14,7 @@ pub struct NoAnswer(
 
 impl std::fmt::Display for NoAnswer {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "timeout: the database has not answered within {:?}", self.0)
+        write!(formatter, "timeout: the database did not respond within {:?}", self.0)
     }
 }
 
@@ -58,7 +58,7 @@ pub struct Conflict(
 
 impl std::fmt::Display for Conflict {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(formatter, "conflict: {} has been changed by somebody else meanwhile", self.0)
+        write!(formatter, "conflict: {} was changed concurrently", self.0)
     }
 }
 

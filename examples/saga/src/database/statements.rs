@@ -73,7 +73,11 @@ where
     in_time.traced(statement_span(sql)).await
 }
 
+/// A statement never starts a trace: outside any span it is bookkeeping, such as a timer's check.
 fn statement_span(sql: &str) -> Span {
+    if Span::current().is_none() {
+        return Span::none();
+    }
     info_span!(
         "statement",
         otel.name = summary(sql),

@@ -79,14 +79,14 @@ impl HttpClient {
             if let Some(body) = body {
                 request = request.json(body);
             }
-            let response = request.send().await.with_context(|| format!("{url} does not answer"))?;
+            let response = request.send().await.with_context(|| format!("no response from {url}"))?;
             let status = response.status();
             Span::current().record("http.response.status_code", status.as_u16());
             if status.is_client_error() || status.is_server_error() {
                 // For the one who asked each of them is a failure (semantic conventions of HTTP client spans).
                 Span::current().set_status(Status::error(status.to_string()));
             }
-            let text = response.text().await.with_context(|| format!("{url} broke off its answer"))?;
+            let text = response.text().await.with_context(|| format!("incomplete response from {url}"))?;
             Ok::<_, anyhow::Error>(Answer { status, body: serde_json::from_str(&text).unwrap_or(Value::Null) })
         };
         call.traced(span).await

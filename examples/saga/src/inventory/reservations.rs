@@ -19,7 +19,7 @@ pub(super) async fn reserve(transaction: &Transaction<'_>, order: &Order, lockin
     if stock::take(transaction, &order.sku, order.quantity, locking).await? {
         return tell(transaction, order, "RESERVED", None).await;
     }
-    let reason = format!("there are not {} of {} in stock", order.quantity, order.sku);
+    let reason = format!("not enough stock for {} × {}", order.quantity, order.sku);
     let mark = "UPDATE reservations SET state = 'UNAVAILABLE', reason = $2 WHERE order_id = $1";
     execute(transaction, mark, &[&order.order_id, &reason]).await?;
     tell(transaction, order, "UNAVAILABLE", Some(reason)).await
@@ -42,8 +42,9 @@ pub(super) async fn release(transaction: &Transaction<'_>, order: &Order) -> Res
 
 async fn tell_again(transaction: &Transaction<'_>, order: &Order) -> Result<()> {
     let select = "SELECT state, reason FROM reservations WHERE order_id = $1";
-    let row =
-        query_opt(transaction, select, &[&order.order_id]).await?.context("the reservation that was there is gone")?;
+    let row = query_opt(transaction, select, &[&order.order_id])
+        .await?
+        .context("the reservation was deleted concurrently")?;
     let reason: Option<String> = row.try_get("reason")?;
     tell(transaction, order, row.try_get("state")?, reason.or_else(|| order.reason.clone())).await
 }
@@ -53,7 +54,7 @@ async fn tell(transaction: &Transaction<'_>, order: &Order, state: &str, reason:
         "RESERVED" => STOCK_RESERVED,
         "UNAVAILABLE" => STOCK_UNAVAILABLE,
         "RELEASED" => STOCK_RELEASED,
-        other => bail!("a reservation cannot be {other}"),
+        other => bail!("unknown reservation state {other}"),
     };
     outbox::publish(transaction, kind, order.order_id, &Order { reason, ..order.clone() }).await?;
     Ok(())

@@ -52,7 +52,7 @@ impl Drop for Client {
             let _ = closed.send(());
         });
         if is_closed.recv_timeout(CLOSE_LIMIT).is_err() {
-            warn!("the broker does not answer: the consumer is left behind as it is");
+            warn!("the broker does not respond, so the consumer was not closed cleanly");
         }
     }
 }

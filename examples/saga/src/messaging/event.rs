@@ -60,7 +60,7 @@ impl Event {
     /// When the value is not the JSON of a `T`: no later attempt will find another one.
     pub fn payload<T: DeserializeOwned>(&self) -> Result<T> {
         serde_json::from_slice(&self.payload)
-            .with_context(|| format!("the value of {} {} is not what it should be", self.kind.name, self.id))
+            .with_context(|| format!("the payload of {} {} is invalid", self.kind.name, self.id))
     }
 }
 
@@ -102,15 +102,16 @@ impl Parked {
 
 /// The event in a record; `None` for one this service does not react to.
 pub(super) fn read(record: &impl Message, wanted: &[EventKind], bootstrap_servers: &str) -> Result<Option<Event>> {
-    let name = header(record, "type").context("it has no header `type`: let the connector place the column there")?;
+    let name = header(record, "type")
+        .context("the `type` header is missing. Configure the connector to put the type column in a header")?;
     let is_wanted = |kind: &&EventKind| {
         kind.name == name && record.topic().strip_prefix("outbox.event.") == Some(kind.aggregate_type)
     };
     let Some(kind) = wanted.iter().find(is_wanted).copied() else {
         return Ok(None);
     };
-    let id = header(record, "id").context("it has no header `id`")?;
-    let id = Uuid::parse_str(id).context("its header `id` is not a UUID")?;
+    let id = header(record, "id").context("the `id` header is missing")?;
+    let id = Uuid::parse_str(id).context("the `id` header is not a UUID")?;
     Ok(Some(Event {
         id,
         kind,

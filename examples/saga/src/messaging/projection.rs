@@ -18,8 +18,6 @@ use rdkafka::{Offset, TopicPartitionList};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
-use tracing::instrument::WithSubscriber as _;
-use tracing::subscriber::NoSubscriber;
 use tracing::{Span, error, warn};
 
 use super::client::Client;
@@ -145,7 +143,7 @@ impl Projection<'_> {
                 Ok(Left::AtEnd) => return Ok(()),
                 Ok(Left::Elsewhere) => (),
                 Err(error) => {
-                    error!(error = %format_args!("{error:#}"), "reading on from the positions in the database");
+                    error!(error = %format_args!("{error:#}"), "resuming from the offsets stored in the database");
                     tokio::time::sleep(RETRY_PAUSE).await;
                 }
             }
@@ -193,10 +191,7 @@ impl Projection<'_> {
                     }
                     is_ours
                 }
-                // Looking is not worth a span.
-                Err(_) => {
-                    positions::are_still(self.database, &positions).with_subscriber(NoSubscriber::default()).await?
-                }
+                Err(_) => positions::are_still(self.database, &positions).await?,
             };
             if !is_ours {
                 return Ok(Left::Elsewhere);
@@ -260,7 +255,7 @@ impl Projection<'_> {
             // No later attempt can read it; it stays in the topic.
             Err(error) => {
                 let (topic, partition, offset) = (record.topic(), record.partition(), record.offset());
-                error!("passing over {topic}-{partition} at offset {offset}: {error:#}");
+                error!("skipping {topic}-{partition} at offset {offset}: {error:#}");
             }
         }
     }
@@ -280,7 +275,7 @@ fn partitions(consumer: &StreamConsumer, topics: &[String]) -> Result<Vec<(Strin
     for topic in topics {
         let metadata = consumer
             .fetch_metadata(Some(topic), METADATA_LIMIT)
-            .with_context(|| format!("the broker does not tell the partitions of {topic}"))?;
+            .with_context(|| format!("cannot fetch the metadata of topic {topic}"))?;
         let listed = metadata.topics().iter().flat_map(|topic| topic.partitions());
         let before = partitions.len();
         partitions.extend(listed.map(|partition| (topic.clone(), partition.id())));

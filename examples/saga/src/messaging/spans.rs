@@ -2,15 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use opentelemetry::Context;
-use opentelemetry::trace::{SpanContext, TraceContextExt as _, TraceFlags, TraceState};
-use opentelemetry_sdk::trace::{IdGenerator as _, RandomIdGenerator};
+use opentelemetry::trace::TraceContextExt as _;
 use tracing::field::Empty;
 use tracing::{Span, info_span};
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
 use super::Event;
 use crate::topics::first_server;
+use crate::trace_context;
 
 /// Links of one span; more are left out. The SDK's own limit.
 pub const LINKS_MAX: usize = 128;
@@ -85,10 +84,7 @@ pub(super) fn shared_span(group: &str, events: &[&Event]) -> Span {
 fn linked(span: Span, events: &[&Event]) -> Span {
     let origins = || events.iter().map(|event| event.context.span().span_context().clone());
     if origins().all(|origin| origin.is_valid() && !origin.is_sampled()) {
-        let ids = RandomIdGenerator::default();
-        let unsampled =
-            SpanContext::new(ids.new_trace_id(), ids.new_span_id(), TraceFlags::NOT_SAMPLED, true, TraceState::NONE);
-        let _ = span.set_parent(Context::new().with_remote_span_context(unsampled));
+        let _ = span.set_parent(trace_context::unsampled());
     }
     origins().take(LINKS_MAX).for_each(|origin| span.add_link(origin));
     span

@@ -88,7 +88,7 @@ impl<R: React> InTransaction<R> {
 
     async fn react_once(&self, transaction: &Transaction<'_>, event: &Event, is_first: bool) -> Result<()> {
         if !is_first {
-            info!("{} {} has been processed before", event.kind.name, event.id);
+            info!("{} {} was already processed", event.kind.name, event.id);
             return Ok(());
         }
         self.reaction.react(transaction, event).await?;

@@ -61,7 +61,7 @@ impl<P: Process> Worker<P> {
     async fn together(&self, events: &[&Event]) -> bool {
         let outcome = self.process.process_together(self.group, events).await;
         outcome.unwrap_or_else(|error| {
-            warn!("{} events are not processed together, but each by itself: {error:#}", events.len());
+            warn!("a batch of {} events failed, so they are retried one by one: {error:#}", events.len());
             false
         })
     }
@@ -93,10 +93,10 @@ impl<P: Process> Worker<P> {
         let (mut pause, longest_pause) = RETRY_PAUSES;
         let Parked { topic, partition, offset, reason, .. } = parked;
         while let Err(error) = self.process.park(parked).await {
-            warn!("{topic}-{partition} at offset {offset} is not parked yet: {error:#}");
+            warn!("cannot park {topic}-{partition} at offset {offset} yet: {error:#}");
             tokio::time::sleep(pause).await;
             pause = longest_pause.min(pause * 2);
         }
-        error!("parked {topic}-{partition} at offset {offset}, a person must look at it: {reason}");
+        error!("parked {topic}-{partition} at offset {offset} for manual review: {reason}");
     }
 }

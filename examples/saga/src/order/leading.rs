@@ -48,7 +48,7 @@ pub(super) async fn advance(
     limits: &Limits,
 ) -> Result<Advanced> {
     let Some(stored) = store::load(transaction, order_id).await? else {
-        warn!("{input:?} is about order {order_id}, which is not there");
+        warn!("ignoring a message for order {order_id}, which does not exist");
         return Ok(Advanced::Unknown);
     };
     let Some(moved) = stored.saga.apply(input, limits, now()) else { return Ok(Advanced::Unchanged) };
@@ -69,7 +69,10 @@ pub(super) async fn publish(transaction: &Transaction<'_>, order: &Order, moved:
         outbox::publish(transaction, *kind, order.order_id, &order).await?;
     }
     if moved.saga.is_parked {
-        warn!("the saga of order {} is parked: POST /sagas/{}/resume or …/compensate", order.order_id, order.order_id);
+        warn!(
+            "the saga of order {} is stuck. Use POST /sagas/{}/resume or …/compensate",
+            order.order_id, order.order_id
+        );
     }
     Ok(())
 }

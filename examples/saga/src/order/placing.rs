@@ -35,7 +35,7 @@ pub(super) struct NewOrder {
 pub(super) async fn place_order(State(orders): State<Orders>, Json(new): Json<NewOrder>) -> Result<Response, Failure> {
     let is_text = |text: &str| (1..=TEXT_BYTES_MAX).contains(&text.len()) && !text.contains('\0');
     if new.quantity < 1 || new.amount_cents < 0 || !is_text(&new.customer) || !is_text(&new.sku) {
-        let error = "quantity must be at least 1, amountCents not negative, customer and sku 1 to 255 bytes long";
+        let error = "quantity must be at least 1, amountCents must not be negative, and customer and sku must have 1 to 255 bytes";
         return Ok((StatusCode::UNPROCESSABLE_ENTITY, Json(json!({ "error": error }))).into_response());
     }
     let order = Order {

@@ -141,12 +141,12 @@ impl Saga {
             Input::Tick if self.is_parked || now < self.due => return None,
             Input::Tick => moved.push(limits, now),
             Input::Resume => {
-                moved.note(None, "told to try on");
+                moved.note(None, "resumed on request");
                 moved.progressed(limits, now);
                 moved.ask_again();
             }
             Input::Compensate => {
-                if !moved.compensate("told to compensate") {
+                if !moved.compensate("compensated on request") {
                     return None;
                 }
                 moved.progressed(limits, now);
@@ -172,17 +172,17 @@ impl Moved {
     fn push(&mut self, limits: &Limits, now: Millis) {
         let can_give_up = self.saga.state == State::Started && self.saga.step(Step::Mail) == StepState::Untouched;
         if self.saga.style == Style::Orchestrated && can_give_up && now >= self.saga.deadline {
-            self.compensate("not done in time");
+            self.compensate("the deadline passed");
             self.progressed(limits, now);
         } else if self.saga.attempts >= limits.attempts_max {
             self.saga.is_parked = true;
-            self.note(None, &format!("parked for a person after {} attempts without an answer", self.saga.attempts));
+            self.note(None, &format!("stuck after {} retries without a response", self.saga.attempts));
         } else {
             self.saga.attempts += 1;
             // Bounded, for a shift by more than the type has bits is none.
             let wait = limits.step_ms.saturating_mul(1 << self.saga.attempts.min(20)).min(limits.step_ms_max);
             self.saga.due = now + wait;
-            self.note(None, &format!("no answer, asked again (attempt {})", self.saga.attempts));
+            self.note(None, &format!("no response, retry {}", self.saga.attempts));
             self.ask_again();
         }
     }

@@ -22,6 +22,31 @@ use crate::trace_context;
 /// Sagas of one answer.
 const SAGAS_MAX: i64 = 100;
 
+/// Orders returned by `GET /orders`.
+const RECENT_ORDERS: i64 = 8;
+
+/// `GET /orders`: the most recent orders, newest first. Order IDs are UUIDv7, so they sort by time.
+pub(super) async fn recent_orders(State(orders): State<Orders>) -> Result<Json<Value>, Failure> {
+    let select = "SELECT id, sku, quantity, amount_cents, style, sagas.state, is_parked
+                  FROM orders JOIN sagas ON sagas.order_id = orders.id ORDER BY id DESC LIMIT $1";
+    let connection = orders.database.connection().await?;
+    let mut recent = Vec::new();
+    for row in query(&connection, select, &[&RECENT_ORDERS]).await? {
+        recent.push(json!({
+            "orderId": row.try_get::<_, Uuid>("id")?,
+            "sku": row.try_get::<_, &str>("sku")?,
+            "quantity": row.try_get::<_, i32>("quantity")?,
+            "amountCents": row.try_get::<_, i64>("amount_cents")?,
+            "saga": {
+                "style": row.try_get::<_, &str>("style")?,
+                "state": row.try_get::<_, &str>("state")?,
+                "isParked": row.try_get::<_, bool>("is_parked")?,
+            },
+        }));
+    }
+    Ok(Json(json!({ "orders": recent })))
+}
+
 /// `GET /orders/{id}`: the order, and its saga step by step.
 pub(super) async fn show_order(State(orders): State<Orders>, Path(id): Path<Uuid>) -> Result<Response, Failure> {
     let connection = orders.database.connection().await?;
@@ -80,7 +105,7 @@ pub(super) async fn list_sagas(
     let wanted = wanted.state.unwrap_or_else(|| "stuck".to_owned()).to_uppercase();
     if wanted != "STUCK" && SagaState::named(&wanted).is_none() {
         let known = SagaState::ALL.map(|state| state.name().to_lowercase()).join(", ");
-        let error = format!("there is no state {wanted}: ask for stuck, {known}");
+        let error = format!("unknown state {wanted}. Use one of: stuck, {known}");
         return Ok((StatusCode::UNPROCESSABLE_ENTITY, Json(json!({ "error": error }))).into_response());
     }
     let list = "SELECT order_id, style, state, version, is_parked, attempts, reason, trace FROM sagas
@@ -129,7 +154,7 @@ async fn tell(orders: &Orders, id: Uuid, input: Input<'_>) -> Result<Response, F
     Ok(match advanced {
         Advanced::Unknown => no_order(id),
         Advanced::Unchanged => {
-            let error = "the saga has ended, has gone too far to be undone, or is not completed";
+            let error = "the saga's current state does not allow this action";
             (StatusCode::CONFLICT, Json(json!({ "error": error }))).into_response()
         }
         Advanced::Changed => (StatusCode::ACCEPTED, Json(json!({ "orderId": id }))).into_response(),
@@ -137,7 +162,7 @@ async fn tell(orders: &Orders, id: Uuid, input: Input<'_>) -> Result<Response, F
 }
 
 fn no_order(id: Uuid) -> Response {
-    (StatusCode::NOT_FOUND, Json(json!({ "error": format!("there is no order {id}") }))).into_response()
+    (StatusCode::NOT_FOUND, Json(json!({ "error": format!("order {id} does not exist") }))).into_response()
 }
 
 fn trace_id(trace: &str) -> Option<String> {

@@ -45,7 +45,7 @@ pub(super) async fn refund(transaction: &Transaction<'_>, order: &Order) -> Resu
 async fn tell_again(transaction: &Transaction<'_>, order: &Order) -> Result<()> {
     let select = "SELECT state, reason FROM payments WHERE order_id = $1";
     let row =
-        query_opt(transaction, select, &[&order.order_id]).await?.context("the payment that was there is gone")?;
+        query_opt(transaction, select, &[&order.order_id]).await?.context("the payment was deleted concurrently")?;
     let reason: Option<String> = row.try_get("reason")?;
     tell(transaction, order, row.try_get("state")?, reason.or_else(|| order.reason.clone())).await
 }
@@ -55,7 +55,7 @@ async fn tell(transaction: &Transaction<'_>, order: &Order, state: &str, reason:
         "COMPLETED" => PAYMENT_COMPLETED,
         "DECLINED" => PAYMENT_DECLINED,
         "REFUNDED" => PAYMENT_REFUNDED,
-        other => bail!("a payment cannot be {other}"),
+        other => bail!("unknown payment state {other}"),
     };
     outbox::publish(transaction, kind, order.order_id, &Order { reason, ..order.clone() }).await?;
     Ok(())

@@ -40,7 +40,7 @@ struct Counts {
 impl Counts {
     fn warn_once(&self, reason: impl std::fmt::Display) {
         if !self.has_warned.swap(true, Relaxed) {
-            warn!("spans are being dropped, the collector does not take them: {reason}");
+            warn!("spans are being dropped because the export fails: {reason}");
         }
     }
 
@@ -48,7 +48,7 @@ impl Counts {
         self.has_warned.store(false, Relaxed);
         let spans = self.dropped.swap(0, Relaxed);
         if spans > 0 {
-            warn!("{spans} spans were lost while the collector was away or slow");
+            warn!("{spans} spans were lost while the collector was unreachable or slow");
         }
     }
 }
@@ -95,7 +95,7 @@ impl<E: SpanExporter> SpanExporter for Counted<E> {
         let spans = under_way.swap(0, Relaxed);
         match &outcome {
             Ok(()) if queued.load(Relaxed) <= queue_max / 2 => self.counts.tell(),
-            Ok(()) if dropped.load(Relaxed) > 0 => self.counts.warn_once("it is too slow"),
+            Ok(()) if dropped.load(Relaxed) > 0 => self.counts.warn_once("the collector is too slow"),
             Ok(()) => (),
             Err(error) => {
                 dropped.fetch_add(spans, Relaxed);

@@ -46,7 +46,7 @@ impl opentelemetry_sdk::logs::LogExporter for WarnOnce {
         if let Err(error) = &outcome
             && !self.has_warned.swap(true, Ordering::Relaxed)
         {
-            warn!("log records are being dropped, the collector does not take them: {error}");
+            warn!("log records are being dropped because the export fails: {error}");
         }
         outcome
     }

@@ -82,17 +82,17 @@ impl Measures {
         Measures([
             Instruments {
                 span: "request",
-                duration: histogram("http.server.request.duration", "How long requests take."),
+                duration: histogram("http.server.request.duration", "Duration of HTTP server requests."),
                 messages: None,
             },
             Instruments {
                 span: "process",
-                duration: histogram("messaging.process.duration", "How long the work on events takes."),
+                duration: histogram("messaging.process.duration", "Duration of event processing."),
                 messages: counter("messaging.client.consumed.messages"),
             },
             Instruments {
                 span: "send",
-                duration: histogram("messaging.client.operation.duration", "How long the broker takes to answer."),
+                duration: histogram("messaging.client.operation.duration", "Duration of Kafka client operations."),
                 messages: counter("messaging.client.sent.messages"),
             },
         ])
@@ -200,7 +200,7 @@ impl PushMetricExporter for WarnOnce {
         if let Err(error) = &outcome
             && !self.has_warned.swap(true, Ordering::Relaxed)
         {
-            warn!("metrics are not delivered, the collector does not take them: {error}");
+            warn!("metrics are being dropped because the export fails: {error}");
         }
         outcome
     }

@@ -72,13 +72,13 @@ impl NewCustomer {
 
 async fn register(State(database): State<Database>, Json(new): Json<NewCustomer>) -> Result<Response, Failure> {
     if !new.is_plausible() {
-        let body = json!({ "error": format!("name and email must have up to {TEXT_MAX} characters, email an @") });
+        let body = json!({ "error": format!("name and email must have 1 to {TEXT_MAX} characters, and email must contain @") });
         return Ok((StatusCode::UNPROCESSABLE_ENTITY, Json(body)).into_response());
     }
     let id = Uuid::now_v7();
     let inserted = insert(&database, id, &new).traced(info_span!("register customer", customer.id = %id));
     if !inserted.await? {
-        let body = json!({ "error": format!("there is a customer with the address {} already", new.email) });
+        let body = json!({ "error": format!("a customer with the email address {} already exists", new.email) });
         return Ok((StatusCode::CONFLICT, Json(body)).into_response());
     }
     let trace_id = trace_context::current_trace_id().map(|id| id.to_string());
@@ -103,7 +103,7 @@ async fn show(State(database): State<Database>, Path(id): Path<Uuid>) -> Result<
     let connection = database.connection().await?;
     let find = "SELECT name, email, points FROM customers WHERE id = $1";
     let Some(row) = query_opt(&connection, find, &[&id]).await? else {
-        let body = json!({ "error": format!("there is no customer {id}") });
+        let body = json!({ "error": format!("customer {id} does not exist") });
         return Ok((StatusCode::NOT_FOUND, Json(body)).into_response());
     };
     Ok(Json(json!({
@@ -125,7 +125,7 @@ impl React for KeepPoints {
         let Ok(customer) = Uuid::parse_str(&granted.customer) else { return Ok(()) };
         let update = "UPDATE customers SET points = $2, points_version = $3 WHERE id = $1 AND points_version < $3";
         if execute(transaction, update, &[&customer, &granted.balance, &granted.version]).await? == 0 {
-            info!("version {} of the points of {customer} is not newer than ours", granted.version);
+            info!("ignoring the outdated version {} of the points of {customer}", granted.version);
         }
         Ok(())
     }

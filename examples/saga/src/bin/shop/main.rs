@@ -21,9 +21,9 @@ usage: shop SERVICE [--migrate]
 
 services: storefront, customer, order, payment, inventory, mailer, loyalty, history
           loyalty and history also take --rebuild
-tools:    place-orders              places a few orders at SHOP_URL and waits for their end
-          reconcile [--repair]      compares what the services believe
-          healthy                   asks the service at HTTP_LISTEN whether it is well";
+tools:    place-orders              place a few orders at SHOP_URL and wait for their sagas to end
+          reconcile [--repair]      compare the services' databases, and optionally repair them
+          healthy                   check the health of the service at HTTP_LISTEN";
 
 fn main() -> ExitCode {
     let outcome = match std::env::args().nth(1).unwrap_or_default().as_str() {

@@ -42,14 +42,14 @@ pub(crate) async fn main() -> Result<()> {
             let order =
                 json!({ "customer": "ada", "sku": sku, "quantity": 1, "amountCents": amount_cents, "style": style });
             let answer = shop.post("/orders", "/orders", &order).await?;
-            ensure!(answer.status.is_success(), "the storefront answered {}: {}", answer.status, answer.body);
+            ensure!(answer.status.is_success(), "the storefront returned {}: {}", answer.status, answer.body);
             placed.push((style, sku, expected, answer.body));
         }
     }
     let mut as_expected = true;
     println!("{:<14} {:<8} {:<11} {:>9}  {:<36}  trace", "style", "item", "saga", "waited ms", "order");
     for (style, sku, expected, answer) in placed {
-        let id = answer["orderId"].as_str().context("the answer names no order")?;
+        let id = answer["orderId"].as_str().context("the response has no orderId")?;
         let begun = Instant::now();
         let state = end_of(&shop, id).await?;
         let trace = answer["traceId"].as_str().unwrap_or("-");
@@ -58,7 +58,7 @@ pub(crate) async fn main() -> Result<()> {
         as_expected &= state == expected;
     }
     if !as_expected {
-        bail!("not every saga ended as it should: bicycle COMPLETED, unicorn COMPENSATED, too dear a bicycle ABORTED");
+        bail!("a saga ended in an unexpected state. Expected COMPLETED, COMPENSATED and ABORTED for each style");
     }
     Ok(())
 }

@@ -145,11 +145,11 @@ impl Report<'_> {
 
     fn text(&self) -> String {
         let Look { hours, hours_that_differ, findings } = self.found;
-        let mut text = format!("{hours} hours compared, {hours_that_differ} differ or have orders under way\n");
+        let mut text = format!("{hours} hours compared, {hours_that_differ} differ or have orders in progress\n");
         for finding in findings {
             let mended = match self.has_repaired {
-                true if self.left.iter().any(|left| left.is_about(finding)) => ", not mended",
-                true => ", mended",
+                true if self.left.iter().any(|left| left.is_about(finding)) => ", not repaired",
+                true => ", repaired",
                 false => "",
             };
             text.push_str(&format!("{finding}{mended}\n"));
@@ -158,8 +158,8 @@ impl Report<'_> {
         new.for_each(|finding| text.push_str(&format!("{finding}, new\n")));
         let advice = match (self.left.is_empty(), self.has_repaired) {
             (true, _) => "the services agree\n".to_owned(),
-            (false, false) => format!("{} differences: run it with --repair\n", self.left.len()),
-            (false, true) => format!("{} differences are left: a person must look at them\n", self.left.len()),
+            (false, false) => format!("{} differences found. Run again with --repair\n", self.left.len()),
+            (false, true) => format!("{} differences remain and need manual repair\n", self.left.len()),
         };
         text + &advice
     }

@@ -8,17 +8,20 @@ mod upstream;
 
 use anyhow::Result;
 use axum::extract::{DefaultBodyLimit, Path, RawQuery, State};
+use axum::http::header::CONTENT_TYPE;
 use axum::response::{Html, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use pillion_saga::http::{serve, stop_on_signal};
 use pillion_saga::settings::{Settings, variable};
 use pillion_saga::telemetry;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::storefront::upstream::Upstream;
 
 const PAGE: &str = include_str!("storefront/page.html");
+const SCRIPT: &str = include_str!("storefront/page.js");
+const STYLE: &str = include_str!("storefront/page.css");
 
 /// Longer bodies are refused.
 const BODY_BYTES_MAX: usize = 16 * 1024;
@@ -53,17 +56,23 @@ async fn run(settings: &Settings) -> Result<()> {
         history: service("history", "HISTORY_URL", "http://127.0.0.1:8083")?,
         loyalty: service("loyalty", "LOYALTY_URL", "http://127.0.0.1:8084")?,
     };
-    serve(&settings.http_listen, routes(services), stop_on_signal()?).await
+    // The page links to these addresses. `{traceId}` in TRACE_URL stands for an order's trace ID.
+    let link = |name| std::env::var(name).ok().filter(|url| !url.is_empty());
+    let links = json!({ "traceUrl": link("TRACE_URL"), "consoleUrl": link("CONSOLE_URL") });
+    serve(&settings.http_listen, routes(services, links), stop_on_signal()?).await
 }
 
-fn routes(services: Services) -> Router {
+fn routes(services: Services, links: Value) -> Router {
     Router::new()
         .route("/", get(async || Html(PAGE)))
+        .route("/page.js", get(async || ([(CONTENT_TYPE, "text/javascript; charset=utf-8")], SCRIPT)))
+        .route("/page.css", get(async || ([(CONTENT_TYPE, "text/css; charset=utf-8")], STYLE)))
+        .route("/links", get(Json(links)))
         .route("/customers", post(register))
         .route("/customers/{id}", get(customer))
         .route("/customers/{id}/orders", get(orders_of))
         .route("/customers/{id}/points", get(points_of))
-        .route("/orders", post(place_order))
+        .route("/orders", post(place_order).get(recent_orders))
         .route("/orders/{id}", get(order))
         .route("/sagas", get(sagas))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
@@ -88,6 +97,10 @@ async fn points_of(State(services): State<Services>, Path(id): Path<String>) -> 
 
 async fn place_order(State(services): State<Services>, Json(body): Json<Value>) -> Response {
     services.order.post("/orders", &body).await
+}
+
+async fn recent_orders(State(services): State<Services>) -> Response {
+    services.order.get("/orders", "", None).await
 }
 
 async fn order(State(services): State<Services>, Path(id): Path<String>) -> Response {

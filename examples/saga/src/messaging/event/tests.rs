@@ -55,7 +55,7 @@ fn unreadable_record_says_what_is_wrong() {
         assert_eq!((parked.topic.as_str(), parked.partition, parked.offset), ("outbox.event.order", 1, 7));
     };
     check(record(&[("id", ID)], ORDER), "`type`");
-    check(record(&[("type", "OrderPlaced")], ORDER), "no header `id`");
+    check(record(&[("type", "OrderPlaced")], ORDER), "`id` header is missing");
     check(record(&[("type", "OrderPlaced"), ("id", "7")], ORDER), "not a UUID");
 }
 

@@ -105,7 +105,7 @@ impl Moved {
     /// A step whose answer is still to come, but must have been this one.
     fn imply(&mut self, step: Step, state: StepState) {
         if self.saga.step(step) == StepState::Asked {
-            self.set(step, state, "told by a later step");
+            self.set(step, state, "inferred from a later step");
         }
     }
 

@@ -154,7 +154,7 @@ fn past_its_deadline_an_orchestrated_saga_undoes_what_may_have_been_done() {
     let (_, saga) = story(Style::Orchestrated, &[PAYMENT_COMPLETED]);
     let moved = saga.apply(Input::Tick, &LIMITS, 10_000).unwrap();
     assert_eq!(moved.publish, [RELEASE_STOCK], "the unanswered step first");
-    assert_eq!(moved.saga.reason.as_deref(), Some("not done in time"));
+    assert_eq!(moved.saga.reason.as_deref(), Some("the deadline passed"));
     let (_, saga) = story(Style::Orchestrated, &[PAYMENT_COMPLETED, STOCK_RESERVED]);
     assert_eq!(saga.apply(Input::Tick, &LIMITS, 10_000).unwrap().publish, [SEND_MAIL], "too late to give up");
 }

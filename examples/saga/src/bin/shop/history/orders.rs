@@ -98,7 +98,7 @@ pub(crate) async fn build(transaction: &Transaction<'_>, received: &[Event]) -> 
             // No later attempt can read it; it stays in the topic.
             Err(error) => {
                 let (partition, offset) = (event.partition, event.offset);
-                error!("passing over {}-{partition} at offset {offset}: {error:#}", event.kind.topic());
+                error!("skipping {}-{partition} at offset {offset}: {error:#}", event.kind.topic());
             }
         }
     }

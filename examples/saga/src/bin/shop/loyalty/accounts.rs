@@ -28,7 +28,7 @@ pub(crate) async fn build(transaction: &Transaction<'_>, events: &[Event]) -> Re
         match event.payload() {
             Ok(granted) => take(transaction, &granted).await?,
             // It says the same to everybody: nobody counts it.
-            Err(error) => error!("passing over partition {} offset {}: {error:#}", event.partition, event.offset),
+            Err(error) => error!("skipping partition {} offset {}: {error:#}", event.partition, event.offset),
         }
     }
     Ok(())
@@ -42,7 +42,7 @@ async fn take(transaction: &Transaction<'_>, granted: &PointsGranted) -> Result<
                WHERE customer = $1 AND version = $3::bigint - 1 AND $2::bigint >= 0
                    AND NOT EXISTS (SELECT FROM grants WHERE cause = $4)";
     if execute(transaction, add, &[customer, points, version, cause]).await? == 0 {
-        info!("version {version} of the account of {customer} is void: the account has moved on");
+        info!("ignoring version {version} of the account of {customer}: the account already has a newer version");
         return Ok(());
     }
     let note = "INSERT INTO grants (cause, customer, points, version) VALUES ($1, $2, $3, $4)";

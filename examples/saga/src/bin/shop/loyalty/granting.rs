@@ -45,7 +45,7 @@ impl Granting {
                 return Ok(());
             }
             let account = accounts::find(&self.database, customer).await?.unwrap_or_default();
-            let balance = account.points.checked_add(*points).context("nobody can have so many points")?;
+            let balance = account.points.checked_add(*points).context("the points balance would overflow")?;
             let version = account.version + 1;
             let granted =
                 PointsGranted { customer: customer.clone(), points: *points, balance, version, cause: *cause };
@@ -64,7 +64,7 @@ impl Granting {
         let is_read = || accounts::has_read(&self.database, partition, offset).with_subscriber(NoSubscriber::default());
         while !is_read().await? {
             if Instant::now() > deadline {
-                bail!(Conflict("the account, which is far behind its topic,"));
+                bail!(Conflict("the account, whose projection is lagging,"));
             }
             sleep(READ_PAUSE).await;
         }

@@ -181,6 +181,6 @@ impl fmt::Display for Finding {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Finding { kind, record, truth, found, .. } = self;
         let (name, source, repair) = (kind.name(), kind.source_of_truth(), kind.repair().name());
-        write!(formatter, "{name} {record}: {source} says {truth}; found {found}; to mend it: {repair}")
+        write!(formatter, "{name} {record}: {source} says {truth}; found {found}; repair: {repair}")
     }
 }

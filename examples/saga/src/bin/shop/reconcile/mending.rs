@@ -52,7 +52,7 @@ async fn mend_one(sources: &Sources, orders: &HttpClient, finding: &Finding) -> 
 async fn tell(orders: &HttpClient, route: &str, id: Uuid) -> Result<()> {
     let answer = orders.post(route, &route.replace("{id}", &id.to_string()), &json!({})).await?;
     let status = answer.status.as_u16();
-    ensure!(matches!(status, 200..=299 | 409), "{route} of {id} was answered {status}: {}", answer.body);
+    ensure!(matches!(status, 200..=299 | 409), "{route} for {id} returned {status}: {}", answer.body);
     Ok(())
 }
 

@@ -214,6 +214,6 @@ async fn rows_of_hour(database: &Database, sql: &str, hour: i64) -> Result<Vec<R
     let sql = format!("{sql} LIMIT {}", RECORDS_MAX + 1);
     let connection = database.connection().await?;
     let rows = query(&connection, &sql, &[&first_of(hour), &first_of(hour + 1)]).await?;
-    ensure!(rows.len() <= RECORDS_MAX, "more than {RECORDS_MAX} records of the hour {hour} would have to be compared");
+    ensure!(rows.len() <= RECORDS_MAX, "the hour {hour} has more than {RECORDS_MAX} records to compare");
     Ok(rows)
 }

@@ -44,7 +44,7 @@ impl Upstream {
         let (status, body) = match outcome {
             Ok(Answer { status, body }) => {
                 if status.is_server_error() {
-                    note(&anyhow!("service {} answered {status}: {body}", self.name));
+                    note(&anyhow!("the {} service returned {status}: {body}", self.name));
                 }
                 (status, self.explained(status, body))
             }
@@ -61,7 +61,7 @@ impl Upstream {
     fn explained(&self, status: StatusCode, body: Value) -> Value {
         match body {
             Value::Null if !status.is_success() => {
-                json!({ "error": format!("service {} answered {status}", self.name) })
+                json!({ "error": format!("the {} service returned {status}", self.name) })
             }
             body => body,
         }
@@ -72,14 +72,15 @@ impl Upstream {
         let name = self.name;
         let cause = error.downcast_ref::<reqwest::Error>();
         if cause.is_some_and(reqwest::Error::is_connect) {
-            let text = format!("service {name} cannot be reached, nothing was done; try again");
+            let text = format!("the {name} service is unreachable, so nothing was changed; try again");
             return (StatusCode::BAD_GATEWAY, json!({ "error": text }));
         }
         if cause.is_some_and(reqwest::Error::is_timeout) {
-            let text = format!("service {name} has not answered in time; whether it did its part is not known");
+            let text = format!("the {name} service timed out; the request may or may not have been applied");
             return (StatusCode::GATEWAY_TIMEOUT, json!({ "error": text }));
         }
-        let text = format!("service {name} gave no usable answer; whether it did its part is not known");
+        let text =
+            format!("the {name} service returned an invalid response; the request may or may not have been applied");
         (StatusCode::BAD_GATEWAY, json!({ "error": text }))
     }
 }
