@@ -64,7 +64,7 @@ impl ChildProcess {
             command.stdin(Stdio::null()).process_group(0).spawn().with_context(|| {
                 format!("cannot start {name} ({})", command.as_std().get_program().to_string_lossy())
             })?;
-        let pid = child.id().context("a child has a process id until it is waited for")?;
+        let pid = child.id().context("the child process has no process ID")?;
         match Guard::watch(pid, stop_signal, remove_if_orphaned) {
             Ok(guard) => Ok(Self { name: name.to_owned(), child, stop_signal, guard }),
             Err(error) => {
@@ -86,7 +86,7 @@ impl ChildProcess {
 
     /// How the child ended, or `None` while it runs.
     pub(crate) fn try_wait(&mut self) -> Result<Option<ExitStatus>> {
-        self.child.try_wait().with_context(|| format!("cannot ask how {} is doing", self.name))
+        self.child.try_wait().with_context(|| format!("cannot check the status of {}", self.name))
     }
 
     /// Waits until the child ends by itself, and tells how it did. May be cancelled and asked again.
@@ -111,7 +111,11 @@ impl ChildProcess {
         let ended = match timeout(patience, self.child.wait()).await {
             Ok(ended) => ended.with_context(|| format!("cannot wait for {}", self.name)),
             Err(_elapsed) => {
-                tracing::warn!(child = self.name, patience_s = patience.as_secs(), "did not stop in time, killing it");
+                tracing::warn!(
+                    child = self.name,
+                    patience_s = patience.as_secs(),
+                    "killing a child process that did not stop in time"
+                );
                 self.child.kill().await.with_context(|| format!("cannot kill {}", self.name))?;
                 self.child.wait().await.with_context(|| format!("cannot wait for {}", self.name))
             }
@@ -139,7 +143,7 @@ impl Guard {
     /// Ends the guard without letting it act: its child has been stopped already.
     async fn dismiss(mut self) {
         if let Err(error) = self.process.kill().await {
-            tracing::debug!(%error, "the guard had ended already");
+            tracing::debug!(%error, "the guard process had already exited");
         }
     }
 }

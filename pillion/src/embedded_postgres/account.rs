@@ -37,8 +37,8 @@ impl Account {
         match CANDIDATES.iter().find_map(|name| Self::find(&passwd, name)) {
             Some(account) => Ok(Some(account)),
             None => bail!(
-                "PostgreSQL refuses to run as root, and this machine has neither a `postgres` nor a `nobody` account: \
-                 add one (`useradd --system postgres`) or start pillion as an ordinary user"
+                "PostgreSQL refuses to run as root, and this machine has neither a `postgres` nor a `nobody` account. \
+                 Create one with `useradd --system postgres`, or run pillion as a non-root user"
             ),
         }
     }
@@ -58,7 +58,7 @@ impl Account {
     /// Makes `path` this account's own.
     pub(crate) fn own(&self, path: &Path) -> Result<()> {
         chown(path, Some(self.uid), Some(self.gid))
-            .with_context(|| format!("cannot hand {} to the account {}", path.display(), self.name))
+            .with_context(|| format!("cannot change the owner of {} to {}", path.display(), self.name))
     }
 
     /// Checks that this account may pass through every directory above `path`.
@@ -69,13 +69,13 @@ impl Account {
         let mut above: Vec<&Path> = path.ancestors().skip(1).filter(|p| !p.as_os_str().is_empty()).collect();
         above.reverse();
         for directory in above {
-            let metadata =
-                fs::metadata(directory).with_context(|| format!("cannot look at {}", directory.display()))?;
+            let metadata = fs::metadata(directory)
+                .with_context(|| format!("cannot read the permissions of {}", directory.display()))?;
             if !self.may_search(metadata.uid(), metadata.gid(), metadata.mode()) {
                 bail!(
-                    "as root, PostgreSQL runs as the account `{}`, which may not enter {} on the way to {}: \
-                     choose a directory that every account can reach (for example --data-dir /var/lib/pillion) \
-                     or open this one (`chmod o+x {}`)",
+                    "under root, PostgreSQL runs as `{}`, which has no access to {}, a parent of {}. \
+                     Use a directory that every account can reach, such as --data-dir /var/lib/pillion, \
+                     or run `chmod o+x {}`",
                     self.name,
                     directory.display(),
                     path.display(),

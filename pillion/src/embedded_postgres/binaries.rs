@@ -82,7 +82,7 @@ impl Binaries {
                 Some(found) => Ok(found),
                 None => fetch::fetch(account)
                     .await
-                    .context("no PostgreSQL 14 or newer is installed here, and fetching one failed"),
+                    .context("PostgreSQL 14 or newer is not installed, and the download failed"),
             },
         }
     }
@@ -92,7 +92,7 @@ impl Binaries {
         let usable = |directory: &PathBuf| match Self::inspect(directory, account) {
             Ok(binaries) => Some(binaries),
             Err(error) => {
-                tracing::debug!(directory = %directory.display(), "passing over PostgreSQL: {error:#}");
+                tracing::debug!(directory = %directory.display(), "skipping a PostgreSQL installation: {error:#}");
                 None
             }
         };
@@ -113,7 +113,11 @@ impl Binaries {
         let postgres = directory.join("postgres");
         for program in [&postgres, &directory.join("initdb")] {
             if !program.is_file() {
-                bail!("{} holds no `{}`", directory.display(), program.file_name().unwrap_or_default().display());
+                bail!(
+                    "{} does not contain `{}`",
+                    directory.display(),
+                    program.file_name().unwrap_or_default().display()
+                );
             }
         }
         if let Some(account) = account {
@@ -126,10 +130,10 @@ impl Binaries {
             .with_context(|| format!("cannot run {}", postgres.display()))?;
         let said = String::from_utf8_lossy(&output.stdout);
         let Some((major, version)) = parse_version(&said) else {
-            bail!("{} --version said {said:?}, not a version", postgres.display());
+            bail!("{} --version printed {said:?}, which is not a version", postgres.display());
         };
         if major < OLDEST_MAJOR {
-            bail!("{} is PostgreSQL {version}; {OLDEST_MAJOR} or newer is needed", postgres.display());
+            bail!("{} is PostgreSQL {version}, but {OLDEST_MAJOR} or newer is required", postgres.display());
         }
         Ok(Self { directory: directory.to_owned(), major, version })
     }

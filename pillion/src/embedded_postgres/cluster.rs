@@ -55,7 +55,7 @@ impl Cluster {
         account: Option<&Account>,
         temporary: Option<&Path>,
     ) -> Result<Self> {
-        fs::create_dir_all(base).with_context(|| format!("cannot make {}", base.display()))?;
+        fs::create_dir_all(base).with_context(|| format!("cannot create {}", base.display()))?;
         let base = base.canonicalize().with_context(|| format!("cannot resolve {}", base.display()))?;
         if let Some(account) = account {
             account.check_reaches(&base.join("data"))?;
@@ -72,8 +72,8 @@ impl Cluster {
             None => cluster.initialise(binaries, account, temporary).await?,
             Some(major) if major == binaries.major => cluster.stop_orphan().await?,
             Some(major) => bail!(
-                "{} was made by PostgreSQL {major}, but the programs in {} are {}: \
-                 choose others with --postgres-binaries, or another data directory",
+                "{} was created by PostgreSQL {major}, but the binaries in {} are version {}. \
+                 Select matching binaries with --postgres-binaries, or use another --data-dir",
                 cluster.data().display(),
                 binaries.directory.display(),
                 binaries.version,
@@ -117,9 +117,9 @@ impl Cluster {
 
     async fn initialise(&self, binaries: &Binaries, account: Option<&Account>, temporary: Option<&Path>) -> Result<()> {
         for directory in [self.data(), self.socket()] {
-            fs::create_dir_all(&directory).with_context(|| format!("cannot make {}", directory.display()))?;
+            fs::create_dir_all(&directory).with_context(|| format!("cannot create {}", directory.display()))?;
             fs::set_permissions(&directory, fs::Permissions::from_mode(0o700))
-                .with_context(|| format!("cannot close {} to others", directory.display()))?;
+                .with_context(|| format!("cannot restrict the permissions of {}", directory.display()))?;
             if let Some(account) = account {
                 account.own(&directory)?;
             }
@@ -175,13 +175,16 @@ impl Cluster {
         if test_kill_process(pid).is_err() || !is_postgres(pid) {
             return Ok(());
         }
-        tracing::warn!(pid = pid.as_raw_nonzero().get(), "stopping the PostgreSQL that an earlier pillion left behind");
-        kill_process(pid, Signal::INT).context("cannot stop the PostgreSQL that an earlier pillion left behind")?;
+        tracing::warn!(
+            pid = pid.as_raw_nonzero().get(),
+            "stopping the PostgreSQL that an earlier pillion left running"
+        );
+        kill_process(pid, Signal::INT).context("cannot stop the PostgreSQL that an earlier pillion left running")?;
         let deadline = Instant::now() + ORPHAN_PATIENCE;
         while pid_file.exists() {
             if Instant::now() > deadline {
                 bail!(
-                    "an earlier pillion left PostgreSQL running as process {}, and it does not stop; stop it by hand",
+                    "an earlier pillion left PostgreSQL running as process {}, and it does not stop. Stop that process manually",
                     pid.as_raw_nonzero()
                 );
             }
@@ -203,7 +206,7 @@ fn lock(base: &Path) -> Result<File> {
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(TryLockError::WouldBlock) => bail!(
-            "{} is in use by another pillion: stop that one, or choose another directory with --data-dir",
+            "{} is in use by another pillion. Stop that process, or choose another directory with --data-dir",
             base.display()
         ),
         Err(TryLockError::Error(error)) => Err(error).with_context(|| format!("cannot lock {}", path.display())),

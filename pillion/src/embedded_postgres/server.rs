@@ -37,7 +37,7 @@ const PORT_ATTEMPTS: usize = 5;
 const SOCKET_PATH_MAX: usize = 103;
 
 /// What to start.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct EmbeddedPostgresOptions {
     /// Which programs to use.
     pub(crate) binaries: BinarySource,
@@ -85,7 +85,7 @@ impl EmbeddedPostgres {
                 Err(LaunchError::PortTaken) if options.port == 0 && attempt < PORT_ATTEMPTS => attempt += 1,
                 Err(LaunchError::PortTaken) => {
                     bail!(
-                        "PostgreSQL cannot have port {port} on 127.0.0.1, another program has it: choose another port"
+                        "port {port} on 127.0.0.1 is already in use. Choose another port for PostgreSQL with --postgres-port"
                     )
                 }
                 Err(LaunchError::Other(error)) => return Err(error),
@@ -125,7 +125,7 @@ impl EmbeddedPostgres {
     /// Always: its end, quoted with the end of its log.
     pub(crate) async fn ended(&mut self) -> Result<()> {
         let status = self.process.wait().await?;
-        bail!("PostgreSQL ended by itself ({}):\n{}", describe_exit(status), end_of_log(&self.cluster.log()))
+        bail!("PostgreSQL exited unexpectedly ({}):\n{}", describe_exit(status), end_of_log(&self.cluster.log()))
     }
 
     /// Stops the server and waits for its end; a temporary cluster is removed.
@@ -133,7 +133,7 @@ impl EmbeddedPostgres {
         let log = self.cluster.log();
         let status = self.process.stop(STOP_PATIENCE).await?;
         if !status.success() {
-            tracing::warn!("PostgreSQL ended with {}:\n{}", describe_exit(status), end_of_log(&log));
+            tracing::warn!("PostgreSQL exited with {}:\n{}", describe_exit(status), end_of_log(&log));
         }
         if let Some(temporary) = self.temporary {
             let path = temporary.path().to_owned();
@@ -178,7 +178,7 @@ impl Launch<'_> {
         let log_too = log.try_clone().with_context(|| format!("cannot write {}", log_path.display()))?;
         let socket_path = self.cluster.socket().join(format!(".s.PGSQL.{port}.lock"));
         let socket_directory = if socket_path.as_os_str().len() > SOCKET_PATH_MAX {
-            tracing::warn!(path = %socket_path.display(), "no unix socket, its path would be too long");
+            tracing::warn!(path = %socket_path.display(), "the Unix socket is disabled because its path would be too long");
             PathBuf::new()
         } else {
             self.cluster.socket()
@@ -213,18 +213,20 @@ impl Launch<'_> {
         loop {
             if let Some(status) = process.try_wait()? {
                 let log = end_of_log(&self.cluster.log());
-                bail!("PostgreSQL did not start ({}); the end of its log:\n{log}", describe_exit(status));
+                bail!("PostgreSQL did not start ({}). Its log ends with:\n{log}", describe_exit(status));
             }
             // Refused connections and "the database system is starting up" both mean: not yet.
             // Whoever else has the port may accept and say nothing, hence the bound on each attempt.
             let error = match timeout(LOG_IN_PATIENCE, log_in(&url)).await {
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(error)) => anyhow::Error::new(error),
-                Err(_elapsed) => anyhow!("a login got no answer"),
+                Err(_elapsed) => anyhow!("the connection attempt timed out"),
             };
             if Instant::now() > deadline {
                 let log = end_of_log(&self.cluster.log());
-                bail!("PostgreSQL let nobody in for {START_PATIENCE:?} ({error:#}); the end of its log:\n{log}");
+                bail!(
+                    "PostgreSQL accepted no connection within {START_PATIENCE:?} ({error:#}). Its log ends with:\n{log}"
+                );
             }
             sleep(Duration::from_millis(10)).await;
         }
@@ -247,7 +249,7 @@ fn temporary_directory() -> Result<TempDir> {
     use std::fs::{Permissions, set_permissions};
     use std::os::unix::fs::PermissionsExt;
     let directory =
-        tempfile::Builder::new().prefix("pillion-").tempdir().context("cannot make a temporary directory")?;
+        tempfile::Builder::new().prefix("pillion-").tempdir().context("cannot create a temporary directory")?;
     set_permissions(directory.path(), Permissions::from_mode(0o711)).context("cannot open the temporary directory")?;
     Ok(directory)
 }
@@ -255,7 +257,7 @@ fn temporary_directory() -> Result<TempDir> {
 /// A TCP port that was free a moment ago.
 fn free_port() -> Result<u16> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("no TCP port is free on 127.0.0.1")?;
-    Ok(listener.local_addr().context("a bound socket has an address")?.port())
+    Ok(listener.local_addr().context("cannot read the socket's address")?.port())
 }
 
 /// Quotes one path for a setting that is a comma-separated list.

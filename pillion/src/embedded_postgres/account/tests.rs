@@ -52,7 +52,7 @@ fn a_closed_directory_on_the_way_is_named() {
     fs::set_permissions(&closed, fs::Permissions::from_mode(0o700)).unwrap();
     let stranger = account(54_321, 54_321);
     let error = stranger.check_reaches(&closed.join("data")).unwrap_err().to_string();
-    assert!(error.contains(&format!("may not enter {}", closed.display())), "{error}");
+    assert!(error.contains(&format!("has no access to {}", closed.display())), "{error}");
 
     fs::set_permissions(&closed, fs::Permissions::from_mode(0o711)).unwrap();
     stranger.check_reaches(&closed.join("data")).unwrap();

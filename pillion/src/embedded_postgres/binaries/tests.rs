@@ -52,7 +52,7 @@ fn an_old_or_incomplete_installation_says_what_is_wrong() {
 
     fs::remove_file(old.join("initdb")).unwrap();
     let error = Binaries::inspect(&old, None).unwrap_err().to_string();
-    assert!(error.ends_with("holds no `initdb`"), "{error}");
+    assert!(error.ends_with("does not contain `initdb`"), "{error}");
 }
 
 #[test]

@@ -71,7 +71,7 @@ async fn a_taken_port_is_named() {
     let port = taken.local_addr().unwrap().port();
     let options = EmbeddedPostgresOptions { port, ..Default::default() };
     let error = EmbeddedPostgres::start(options).await.unwrap_err().to_string();
-    assert!(error.contains(&format!("cannot have port {port}")), "{error}");
+    assert!(error.contains(&format!("port {port} on 127.0.0.1 is already in use")), "{error}");
 }
 
 #[tokio::test]
