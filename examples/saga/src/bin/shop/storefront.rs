@@ -22,6 +22,7 @@ use crate::storefront::upstream::Upstream;
 const PAGE: &str = include_str!("storefront/page.html");
 const SCRIPT: &str = include_str!("storefront/page.js");
 const STYLE: &str = include_str!("storefront/page.css");
+const ICON: &str = include_str!("storefront/icon.svg");
 
 /// Longer bodies are refused.
 const BODY_BYTES_MAX: usize = 16 * 1024;
@@ -67,6 +68,7 @@ fn routes(services: Services, links: Value) -> Router {
         .route("/", get(async || Html(PAGE)))
         .route("/page.js", get(async || ([(CONTENT_TYPE, "text/javascript; charset=utf-8")], SCRIPT)))
         .route("/page.css", get(async || ([(CONTENT_TYPE, "text/css; charset=utf-8")], STYLE)))
+        .route("/icon.svg", get(async || ([(CONTENT_TYPE, "image/svg+xml")], ICON)))
         .route("/links", get(Json(links)))
         .route("/customers", post(register))
         .route("/customers/{id}", get(customer))
