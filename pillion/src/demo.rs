@@ -1,10 +1,11 @@
-//! `pillion demo`: the main job end to end, with nothing mocked, for a person to watch and for a script to judge.
+//! `pillion demo`: the outbox from end to end, with nothing mocked. It checks its own outcome, so scripts can run it too.
 //!
 //! ```text
-//! PostgreSQL → databases → broker, connectors → services → orders by HTTP → events as they pass → verdict
+//! PostgreSQL → broker, connectors → the example shop, or the built-in flow → orders → events → check
 //! ```
-//! Whatever was started is stopped in the opposite order, also when a step fails.
+//! Everything is stopped in reverse order, also after a failure.
 
+mod built_in;
 mod detour;
 mod event;
 mod fault;
@@ -15,31 +16,36 @@ mod services;
 mod setting_up;
 mod show;
 mod started;
+mod trace_tree;
 
 use std::path::PathBuf;
 
-use anyhow::Result;
+use anyhow::{Context, Result, bail};
+use pillion_trace_context::telemetry::TelemetrySettings;
 
+use built_in::BuiltInFlow;
 pub(crate) use fault::Fault;
+use services::Programs;
 
 use crate::embedded_postgres::EmbeddedPostgresOptions;
 use crate::signals;
 pub(crate) use crate::trace_view::{TraceAddress, TraceView};
 
-/// What to show.
+/// Installs `shop` into Cargo's binary directory, where `cargo install` also puts pillion.
+const INSTALL_SHOP: &str = "cargo install --locked --path examples/saga";
+
+/// The demo's flags, and its trace receiver.
 #[derive(Debug)]
 pub(crate) struct DemoOptions {
-    /// End after the story instead of staying up.
+    /// Exit after the orders.
     pub(crate) once: bool,
-    /// What is to go wrong; `None`: the story of orders that go well and one that is compensated.
+    /// The failure to inject into the shop.
     pub(crate) fault: Option<Fault>,
-    /// Where the example services' programs are; `None`: beside this one.
-    pub(crate) services_directory: Option<PathBuf>,
-    /// Where data is kept; `None`: in a temporary directory.
+    /// The data directory; `None` for a temporary one.
     pub(crate) data_directory: Option<PathBuf>,
     /// `host:port` of the broker.
     pub(crate) listen: String,
-    /// Where traces are shown; `None` where they go elsewhere or nobody wants them.
+    /// The trace receiver; `None` if traces are disabled or exported elsewhere.
     pub(crate) traces: Option<TraceAddress>,
     /// The traces that the console shows.
     pub(crate) trace_store: Option<pillion_console::TraceStore>,
@@ -47,26 +53,67 @@ pub(crate) struct DemoOptions {
     pub(crate) postgres: EmbeddedPostgresOptions,
 }
 
-/// Runs the demo to its end: by itself with `once`, else when told by a signal.
+/// The application that the demo runs. It may own span exporters, so create and drop it outside the event loop.
+pub(crate) struct Scenario(Application);
+
+enum Application {
+    Shop(Programs),
+    BuiltIn(Box<BuiltInFlow>),
+}
+
+impl Scenario {
+    /// Chooses the shop if its binary is in `directory` (by default that of this binary), or else the built-in flow.
+    ///
+    /// # Errors
+    /// If the shop is missing although `directory` or `fault` asks for it.
+    pub(crate) fn choose(
+        directory: Option<PathBuf>,
+        fault: Option<Fault>,
+        telemetry: &TelemetrySettings,
+    ) -> Result<Self> {
+        let needs_shop = directory.is_some() || fault.is_some();
+        let directory = match directory {
+            Some(directory) => directory,
+            None => {
+                let own = std::env::current_exe().context("cannot locate this binary. Use --services-dir")?;
+                own.parent().context("this binary has no parent directory")?.to_owned()
+            }
+        };
+        match Programs::find(&directory) {
+            Some(programs) => Ok(Self(Application::Shop(programs))),
+            None if needs_shop => bail!(
+                "the `shop` binary is not in {}, and --fault and --services-dir need it. In a clone of pillion's \
+                 repository, run `{INSTALL_SHOP}`, then pass its directory with --services-dir if it is not pillion's",
+                directory.display()
+            ),
+            None => Ok(Self(Application::BuiltIn(Box::new(BuiltInFlow::new(telemetry)?)))),
+        }
+    }
+}
+
+/// Runs the demo until a signal arrives or, with `once`, until its orders are checked.
 ///
 /// # Errors
-/// When something cannot be started, or an event is missing, repeated or out of order.
-pub(crate) async fn run(options: DemoOptions) -> Result<()> {
+/// If a component fails, or an event is missing, repeated or out of order.
+pub(crate) async fn run(scenario: &Scenario, options: &DemoOptions) -> Result<()> {
     let stop = signals::stop_on_signal()?;
-    let programs = services::Programs::find(options.services_directory.as_deref())?;
-    let fault = options.fault;
     let mut started = started::Started::default();
     let outcome = tokio::select! {
         () = stop.cancelled() => Ok(()),
         shown = async {
-            let stage = setting_up::set_up(&mut started, options, &programs).await?;
-            show::show(&mut started, stage).await
+            match &scenario.0 {
+                Application::Shop(programs) => {
+                    let stage = setting_up::set_up(&mut started, options, programs).await?;
+                    show::show(&mut started, stage).await
+                }
+                Application::BuiltIn(flow) => flow.run(&mut started, options).await,
+            }
         } => shown,
     };
     if stop.is_cancelled() {
-        println!("\nStopping …");
+        println!("\nStopping the demo.");
     }
-    // Before anything is stopped: the logs are still there.
-    let outcome = outcome.map_err(|error| started.explain(&error, fault));
+    // Stopping removes the temporary logs, so quote them first.
+    let outcome = outcome.map_err(|error| started.explain(&error, options.fault));
     outcome.and(started.stop().await)
 }

@@ -98,11 +98,6 @@ impl Drop for TraceView {
 }
 
 impl TraceAddress {
-    /// An address that redirects to the console's list of traces.
-    pub(crate) fn page(self) -> String {
-        format!("http://{}/traces", self.0)
-    }
-
     /// What makes a service send its spans here.
     pub(crate) fn environment(self) -> [(&'static str, String); 3] {
         [

@@ -1,4 +1,4 @@
-//! `pillion demo`: everything at once, shown working.
+//! `pillion demo`: the command's flags.
 
 use std::path::PathBuf;
 
@@ -8,34 +8,35 @@ use pillion_trace_context::telemetry::TelemetrySettings;
 
 use super::dev::PostgresFlags;
 use super::process::{self, Kind};
-use crate::demo::{self, DemoOptions, Fault, TraceView};
+use crate::demo::{self, DemoOptions, Fault, Scenario, TraceView};
 
-/// Show it working: PostgreSQL, broker, connectors and the services of an example saga, with orders
+/// Run a demo with PostgreSQL, the broker, outbox connectors, example services and their traces
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
-  pillion demo             stays up until Ctrl-C, with addresses to try; traces are shown in your browser
-  pillion demo --once      exits by itself: 0 when every event came in order
-  pillion demo --fault=db-paused    shows what happens when something goes wrong
-  OTEL_EXPORTER_OTLP_ENDPOINT=http://localhost:4317 pillion demo      traces go to Jaeger
+  pillion demo                      run until Ctrl-C, and print an address to open
+  pillion demo --once               exit with 0 if every event arrived once and in order
+  pillion demo --fault=db-paused    inject a failure and show the recovery
+  OTEL_EXPORTER_OTLP_ENDPOINT=http://localhost:4317 pillion demo    export traces to Jaeger
 
-Needs the program `shop`, which all of the example's services are, beside this binary; `make
-demo` builds it. Two orders succeed, one of them led by the order service; the third wants an
-item that is not in stock, so that its payment is refunded.")]
+If the example's `shop` binary is in the same directory as pillion, the demo runs a shop of eight
+services and places three orders. Otherwise it runs a built-in outbox flow that needs no other
+binary. To get the shop, run `make demo` or `cargo install --locked --path examples/saga` in a
+clone of pillion's repository.")]
 pub(super) struct Arguments {
-    /// Exit after the orders: 0 when every event arrived in order, 1 otherwise
+    /// Exit after the orders, with 0 if every event arrived once and in order, and 1 otherwise
     #[arg(long)]
     once: bool,
-    /// Let something go wrong, and show what happens then
+    /// Inject a failure and show how the shop handles it (needs the `shop` binary)
     #[arg(long, value_name = "FAULT")]
     fault: Option<Fault>,
-    /// Where the example services are [default: beside this binary]
+    /// Directory of the `shop` binary [default: the directory of this binary]
     #[arg(long, value_name = "DIR")]
     services_dir: Option<PathBuf>,
-    /// Keep data here instead of a temporary directory that is removed at the end
+    /// Keep the data in this directory [default: a temporary directory, removed on exit]
     #[arg(long, value_name = "DIR")]
     data_dir: Option<PathBuf>,
-    /// Where the broker listens
+    /// Address of the broker's listener
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:0")]
     listen: String,
     #[command(flatten)]
@@ -44,24 +45,25 @@ pub(super) struct Arguments {
 
 impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
-        let settings = TelemetrySettings::from_environment("pillion", env!("CARGO_PKG_VERSION"))?;
-        // Ends last, when nobody sends it anything more.
+        let mut settings = TelemetrySettings::from_environment("pillion", env!("CARGO_PKG_VERSION"))?;
+        // The receiver is dropped last, after everything that sends spans to it.
         let traces = TraceView::start_if_wanted(&settings)?;
-        let options = DemoOptions {
-            traces: traces.as_ref().map(TraceView::address),
-            trace_store: traces.as_ref().map(TraceView::store),
-            once: self.once,
-            fault: self.fault,
-            services_directory: self.services_dir,
-            postgres: self.postgres.options(self.data_dir.as_ref().map(|directory| directory.join("postgres"))),
-            data_directory: self.data_dir,
-            listen: self.listen,
-        };
         let adjust = |settings: &mut TelemetrySettings| {
             if let Some(traces) = &traces {
                 traces.take_spans_of(settings);
             }
         };
-        process::run_adjusted(Kind::Conversation, None, adjust, demo::run(options))
+        adjust(&mut settings);
+        let scenario = Scenario::choose(self.services_dir, self.fault, &settings)?;
+        let options = DemoOptions {
+            traces: traces.as_ref().map(TraceView::address),
+            trace_store: traces.as_ref().map(TraceView::store),
+            once: self.once,
+            fault: self.fault,
+            postgres: self.postgres.options(self.data_dir.as_ref().map(|directory| directory.join("postgres"))),
+            data_directory: self.data_dir,
+            listen: self.listen,
+        };
+        process::run_adjusted(Kind::Conversation, None, adjust, demo::run(&scenario, &options))
     }
 }

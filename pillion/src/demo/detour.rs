@@ -25,7 +25,8 @@ pub(super) struct Detour {
 impl Detour {
     /// To a server at `host:port`.
     pub(super) async fn start(server: String) -> Result<Self> {
-        let listener = TcpListener::bind("127.0.0.1:0").await.context("no port for the way to a database")?;
+        let listener =
+            TcpListener::bind("127.0.0.1:0").await.context("cannot listen on 127.0.0.1 for the database proxy")?;
         let address = listener.local_addr()?;
         let is_closed = Arc::new(watch::Sender::new(false));
         let gate = Arc::clone(&is_closed);

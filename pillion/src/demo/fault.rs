@@ -5,17 +5,17 @@ use clap::ValueEnum;
 /// A thing that goes wrong.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Fault {
-    /// The bank says no: the first step fails, there is nothing to undo.
+    /// The payment is declined, so there is nothing to undo.
     PaymentDeclined,
-    /// The item is gone when the order is paid: the payment is given back.
+    /// The item is out of stock, so the payment is refunded.
     OutOfStock,
-    /// The order service's database stands still for a while.
+    /// The order service's database stops responding for a few seconds.
     DbPaused,
-    /// The bank takes longer than anybody waits: it is asked again, and charges once.
+    /// The payment times out and is retried, but the customer is charged once.
     SlowPayment,
-    /// Every event comes a second time.
+    /// Every event is delivered twice.
     DuplicateEvents,
-    /// Records that no service can read.
+    /// A topic contains records that no service can parse.
     Poison,
 }
 
@@ -47,28 +47,28 @@ impl Fault {
     pub(super) fn about(self) -> &'static str {
         match self {
             Fault::PaymentDeclined => {
-                "The amount is above what the bank allows. The saga ends at its first step: nothing was done, so\n\
-                 nothing is undone, and the order is cancelled with the reason."
+                "The amount exceeds the payment limit, so the saga fails at its first step. There is nothing to undo,\n\
+                 and the order is cancelled."
             }
             Fault::OutOfStock => {
-                "A unicorn is never in stock, which shows only after it is paid for. What was done is undone: the\n\
-                 payment is given back. Once where the services react to each other, once where the order service leads."
+                "A unicorn is out of stock, but the saga finds that out only after the payment. It compensates with a\n\
+                 refund. The first order is choreographed, and the second is orchestrated."
             }
             Fault::DbPaused => {
-                "The order service's database stands still. A request is answered with 500 within five seconds instead\n\
-                 of hanging; its span is an error with the timeout as its exception. Then the database goes on."
+                "The order service's database stops responding. A request fails with HTTP 500 within five seconds, and\n\
+                 its span records the timeout. Then the database resumes, and the next order succeeds."
             }
             Fault::SlowPayment => {
-                "The bank takes 3 s, the order service asks again after 1 s. The question is heard twice, the customer\n\
-                 is charged once: there is one payment an order, and asked again it answers as the first time."
+                "The payment takes 3 s, and the order service retries after 1 s. The payment service is idempotent, so\n\
+                 it charges the customer once and repeats its first response."
             }
             Fault::DuplicateEvents => {
-                "Every event is published a second time, with the same id: what happens when a consumer is killed\n\
-                 before it commits its offsets. The inbox knows the ids; nothing happens twice."
+                "Every event is published twice with the same ID, which is what a consumer sees after it crashes before\n\
+                 committing its offsets. Each service's inbox table recognizes the IDs, so no effect is repeated."
             }
             Fault::Poison => {
-                "A record that is no order, in each partition of outbox.event.order. It is tried three times and parked in\n\
-                 the table `parked` for a person; the orders behind it go on."
+                "Each partition of outbox.event.order gets an invalid record. After three attempts, a service moves the\n\
+                 record to its `parked` table and continues with the next one."
             }
         }
     }

@@ -60,15 +60,15 @@ async fn run(stage: &mut Stage, orders: SocketAddr, mut checks: Vec<SagaCheck>, 
 }
 
 async fn db_paused(stage: &mut Stage, orders: SocketAddr) -> Result<()> {
-    let detour = stage.detour.as_ref().context("the database has a way that can be closed")?;
+    let detour = stage.detour.as_ref().context("the database proxy is not running")?;
     detour.close(true);
-    println!("  the database stands still; an order is placed all the same …");
+    println!("  Paused the database. Placing an order.");
     let asked = Instant::now();
     let status = http::post_for_status(orders, "/orders", &order("bicycle", "choreographed")).await;
     let took = asked.elapsed();
     detour.close(false);
     let status = status?;
-    println!("  HTTP {status} after {:.1} s; the database goes on\n", took.as_secs_f64());
+    println!("  Received HTTP {status} after {:.1} s. Resumed the database.\n", took.as_secs_f64());
     ensure!(status == 500 && took < CLIENT_PATIENCE, "expected HTTP 500 within {CLIENT_PATIENCE:?}");
     let check = SagaCheck::new(show::place(orders, &order("bicycle", "choreographed")).await?, &SUCCEEDS);
     run(stage, orders, vec![check], "COMPLETED").await
@@ -80,7 +80,7 @@ async fn slow_payment(stage: &mut Stage, orders: SocketAddr) -> Result<()> {
     let check = SagaCheck::new(order_id.clone(), &SUCCEEDS).copies(1..=usize::MAX);
     run(stage, orders, vec![check], "COMPLETED").await?;
     let saga = http::get_json(orders, &format!("/orders/{order_id}")).await?;
-    ensure!(saga["steps"].to_string().contains("asked again"), "nobody had to ask again: {saga}");
+    ensure!(saga["steps"].to_string().contains("retry"), "the payment was not retried: {saga}");
     one_payment(stage, &order_id).await
 }
 
@@ -130,7 +130,7 @@ async fn poison(stage: &mut Stage, orders: SocketAddr) -> Result<()> {
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     };
-    println!("\nParked in the payment service's database, for a person to look at:");
+    println!("\nParked records in the payment service's database:");
     for row in &parked {
         let (topic, partition, offset): (&str, i32, i64) = (row.get(0), row.get(1), row.get(2));
         println!("  {topic}-{partition} at offset {offset}: {}", row.get::<_, &str>(3));
@@ -152,7 +152,7 @@ fn again(record: &ConsumedRecord) -> ProducerRecord {
 }
 
 async fn publish(producer: &Producer, record: ProducerRecord) -> Result<()> {
-    producer.send(record).await.context("cannot send")?.await.context("a record was not delivered")?;
+    producer.send(record).await.context("cannot produce a record")?.await.context("a record was not delivered")?;
     Ok(())
 }
 
@@ -185,16 +185,16 @@ async fn one_payment(stage: &Stage, order_id: &str) -> Result<()> {
     let rows = query(stage, "payment", &select).await?;
     let states: Vec<&str> = rows.iter().map(|row| row.get(0)).collect();
     println!("\nPayments of the order: {}", states.join(", "));
-    ensure!(states == ["COMPLETED"], "expected one payment, completed");
+    ensure!(states == ["COMPLETED"], "expected exactly one completed payment");
     Ok(())
 }
 
 async fn query(stage: &Stage, service: &str, sql: &str) -> Result<Vec<tokio_postgres::Row>> {
-    let url = stage.database_urls.get(service).with_context(|| format!("{service} has a database"))?;
-    let (client, connection) = tokio_postgres::connect(url, NoTls).await.context("cannot log in to PostgreSQL")?;
+    let url = stage.database_urls.get(service).with_context(|| format!("the {service} service has no database"))?;
+    let (client, connection) = tokio_postgres::connect(url, NoTls).await.context("cannot connect to PostgreSQL")?;
     let connection = tokio::spawn(connection);
     let rows = client.query(sql, &[]).await?;
     drop(client);
-    connection.await.context("the connection to PostgreSQL broke off")??;
+    connection.await.context("the connection to PostgreSQL was lost")??;
     Ok(rows)
 }

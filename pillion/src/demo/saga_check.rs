@@ -100,7 +100,7 @@ impl SagaCheck {
         let reason = if !missing.is_empty() {
             format!("missing {}", missing.join(", "))
         } else if has_unexpected {
-            "one too many".to_owned()
+            "unexpected event".to_owned()
         } else if is_repeated || !is_in_order {
             "repeated or out of order".to_owned()
         } else {
@@ -110,7 +110,7 @@ impl SagaCheck {
         by_commit.sort_by_key(|(_, committed_ms)| *committed_ms);
         let types: Vec<&str> = by_commit.iter().map(|(event_type, _)| event_type.as_str()).collect();
         let seen = if types.is_empty() { "nothing".to_owned() } else { types.join(", ") };
-        Err(format!("order {}: {reason}; expected {}, saw {seen}", self.order_id, self.expected.join(", ")))
+        Err(format!("order {}: {reason}; expected {}, received {seen}", self.order_id, self.expected.join(", ")))
     }
 
     fn count(&self, wanted: &str) -> usize {

@@ -81,6 +81,8 @@ pub(super) struct Surroundings {
     pub(super) variables: Vec<Variable>,
     /// Where their spans go, unless the environment says.
     pub(super) traces: Option<TraceAddress>,
+    /// The web console, which the shop's page links to.
+    pub(super) console: Option<SocketAddr>,
 }
 
 /// One running service.
@@ -100,26 +102,9 @@ pub(super) struct Services {
 }
 
 impl Programs {
-    /// Finds the programs in `directory`, or beside our own.
-    ///
-    /// # Errors
-    /// When one is missing, with how to build it.
-    pub(super) fn find(directory: Option<&Path>) -> Result<Self> {
-        let directory = match directory {
-            Some(directory) => directory.to_owned(),
-            None => {
-                let own = std::env::current_exe().context("cannot tell where this program is; say --services-dir")?;
-                own.parent().context("this program is in no directory")?.to_owned()
-            }
-        };
-        if !directory.join(PROGRAM).is_file() {
-            bail!(
-                "the example's services, the program `{PROGRAM}`, are not in {}: build them (`make demo`, or `cargo \
-                 build --release -p pillion-saga`), or say where they are with --services-dir",
-                directory.display()
-            );
-        }
-        Ok(Self { directory })
+    /// Returns `None` if `directory` has no `shop` binary.
+    pub(super) fn find(directory: &Path) -> Option<Self> {
+        directory.join(PROGRAM).is_file().then(|| Self { directory: directory.to_owned() })
     }
 
     /// Lets each service make its tables and end: the publication must name them before they are written to.
@@ -129,10 +114,14 @@ impl Programs {
             let running =
                 command.arg("--migrate").stdin(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true).status();
             let status =
-                timeout(START_PATIENCE, running).await.with_context(|| format!("{name} --migrate took too long"))?;
-            let status = status.with_context(|| format!("cannot run {name}"))?;
+                timeout(START_PATIENCE, running).await.with_context(|| format!("`shop {name} --migrate` timed out"))?;
+            let status = status.with_context(|| format!("cannot run `shop {name} --migrate`"))?;
             if !status.success() {
-                bail!("{name} --migrate ended with {}; its log:\n{}", describe_exit(status), end_of_log(&log));
+                bail!(
+                    "`shop {name} --migrate` failed ({}). Its log ends with:\n{}",
+                    describe_exit(status),
+                    end_of_log(&log)
+                );
             }
         }
         Ok(())
@@ -155,19 +144,23 @@ impl Programs {
 
     async fn start_one(&self, name: &str, surroundings: &Surroundings, before: &Services) -> Result<Service> {
         let (mut command, log) = self.command(name, surroundings)?;
-        for (name, address, _) in before.list() {
+        for (name, address) in before.list() {
             command.env(format!("{}_URL", name.to_uppercase()), format!("http://{address}"));
         }
         command.stdout(Stdio::piped());
         let mut process = ChildProcess::spawn(name, command, Signal::TERM, None).await?;
-        let mut stdout = BufReader::new(process.take_stdout().context("standard output was asked for")?);
+        let mut stdout = BufReader::new(process.take_stdout().context("cannot read the service's standard output")?);
         let mut line = String::new();
         let read = timeout(START_PATIENCE, stdout.read_line(&mut line)).await;
         match (read, line.trim().parse()) {
             (Ok(Ok(_)), Ok(address)) => Ok(Service { process, address, log, _stdout: stdout }),
             _ => {
                 let status = process.stop(STOP_PATIENCE).await?;
-                bail!("{name} did not start ({}); its log:\n{}", describe_exit(status), end_of_log(&log))
+                bail!(
+                    "the {name} service did not start ({}). Its log ends with:\n{}",
+                    describe_exit(status),
+                    end_of_log(&log)
+                )
             }
         }
     }
@@ -187,6 +180,12 @@ impl Programs {
             .env("MAIL_DIRECTORY", surroundings.log_directory.join("mails"))
             .envs(surroundings.traces.into_iter().flat_map(TraceAddress::environment))
             .stderr(log);
+        if let Some(console) = surroundings.console {
+            command.env("CONSOLE_URL", format!("http://{console}/"));
+            if surroundings.traces.is_some() {
+                command.env("TRACE_URL", format!("http://{console}/#/traces/{{traceId}}"));
+            }
+        }
         for (_, variable, value) in surroundings.variables.iter().filter(|(service, ..)| *service == name) {
             command.env(variable, value);
         }
@@ -200,9 +199,9 @@ impl Services {
         self.running.iter().find(|service| service.process.name() == name).map(|service| service.address)
     }
 
-    /// Name, address and log of each.
-    pub(super) fn list(&self) -> impl Iterator<Item = (&str, SocketAddr, &Path)> {
-        self.running.iter().map(|service| (service.process.name(), service.address, service.log.as_path()))
+    /// The name and address of each service.
+    fn list(&self) -> impl Iterator<Item = (&str, SocketAddr)> {
+        self.running.iter().map(|service| (service.process.name(), service.address))
     }
 
     /// Waits until one ends by itself.
@@ -216,7 +215,11 @@ impl Services {
             for service in &mut self.running {
                 if let Some(status) = service.process.try_wait()? {
                     let name = service.process.name();
-                    bail!("{name} ended by itself ({}); its log:\n{}", describe_exit(status), end_of_log(&service.log));
+                    bail!(
+                        "the {name} service exited unexpectedly ({}). Its log ends with:\n{}",
+                        describe_exit(status),
+                        end_of_log(&service.log)
+                    );
                 }
             }
             tokio::time::sleep(LOOK_EVERY).await;
@@ -230,7 +233,11 @@ impl Services {
             let name = service.process.name().to_owned();
             let stopped = service.process.stop(STOP_PATIENCE).await.and_then(|status| match status.success() {
                 true => Ok(()),
-                false => bail!("{name} ended with {}; its log:\n{}", describe_exit(status), end_of_log(&service.log)),
+                false => bail!(
+                    "the {name} service did not stop cleanly ({}). Its log ends with:\n{}",
+                    describe_exit(status),
+                    end_of_log(&service.log)
+                ),
             });
             outcome = outcome.and(stopped);
         }

@@ -32,17 +32,16 @@ const POLLS_AFTERWARDS: u32 = 2;
 /// # Errors
 /// When an order cannot be placed, an event is missing, repeated or out of order, or a part ends by itself.
 pub(super) async fn show(started: &mut Started, mut stage: Stage) -> Result<()> {
-    let services = started.services().context("the services are started")?;
-    let front = services.address(FRONT).context("the storefront has an address")?;
-    let addresses = addresses(&stage, started, front);
+    let services = started.services().context("the services are not running")?;
+    let front = services.address(FRONT).context("the storefront has no address")?;
 
-    started.doing = "the orders were followed";
+    started.doing = "processing the orders";
     tokio::select! {
         told = tell(&mut stage, front) => told?,
         ended = started.ended() => ended?,
     }
     if !stage.once {
-        println!("{addresses}");
+        print_next_steps(&stage, front);
         tokio::select! {
             watched = keep_watching(&mut stage.consumer) => watched?,
             ended = started.ended() => ended?,
@@ -55,16 +54,15 @@ pub(super) async fn show(started: &mut Started, mut stage: Stage) -> Result<()> 
 async fn tell(stage: &mut Stage, front: SocketAddr) -> Result<()> {
     if let Some(fault) = stage.fault {
         faults::show(fault, stage, front).await?;
-        println!("\nIt ended as it must.");
+        println!("\nThe shop handled the failure as expected.");
         return Ok(());
     }
     let customer_id = register(front).await?;
-    println!("\nA customer: {customer_id}");
-    println!("Three orders:");
+    println!("\nPlacing three orders:");
     let orders = [
-        ("bicycle", "choreographed", "is paid, reserved and confirmed", SUCCEEDS.as_slice()),
-        ("unicorn", "choreographed", "is paid, not in stock, refunded and cancelled", IS_COMPENSATED.as_slice()),
-        ("bicycle", "orchestrated", "the same as the first, led by the order service", IS_LED.as_slice()),
+        ("bicycle", "choreographed", "will be paid, reserved and confirmed", SUCCEEDS.as_slice()),
+        ("unicorn", "choreographed", "is out of stock, so its payment will be refunded", IS_COMPENSATED.as_slice()),
+        ("bicycle", "orchestrated", "like the first, but orchestrated by the order service", IS_LED.as_slice()),
     ];
     let mut checks = Vec::new();
     for (sku, style, story, expected) in orders {
@@ -72,9 +70,9 @@ async fn tell(stage: &mut Stage, front: SocketAddr) -> Result<()> {
         println!("  {order_id}  1 {sku}: {story}");
         checks.push(SagaCheck::new(order_id, expected));
     }
-    println!("\nEvents as they pass (ms: from the commit in Postgres to this consumer):\n{}", Event::heading());
+    println!("\nEvents (ms: time from the commit in PostgreSQL to this consumer):\n{}", Event::heading());
     judge(&mut stage.consumer, &mut checks).await?;
-    println!("\nEvery event came once and in order: {} of {}.", expected_count(&checks), expected_count(&checks));
+    println!("\nAll {} events arrived once and in order.", expected_count(&checks));
     Ok(())
 }
 
@@ -84,7 +82,7 @@ async fn register(address: SocketAddr) -> Result<String> {
     let customer = json!({ "name": "Ada", "email": format!("ada-{}@example.org", now.as_millis()) });
     let answer = http::post_json(address, "/customers", &customer).await?;
     let customer_id = answer.get("customerId").and_then(|id| id.as_str());
-    Ok(customer_id.with_context(|| format!("the customer service answered without a customerId: {answer}"))?.to_owned())
+    Ok(customer_id.with_context(|| format!("the customer service returned no customerId: {answer}"))?.to_owned())
 }
 
 /// One of an item, at a price that is paid.
@@ -100,7 +98,7 @@ fn order_of(customer: &str, sku: &str, style: &str) -> Value {
 pub(super) async fn place(address: SocketAddr, order: &Value) -> Result<String> {
     let answer = http::post_json(address, "/orders", order).await?;
     let order_id = answer.get("orderId").and_then(|id| id.as_str());
-    Ok(order_id.with_context(|| format!("the order service answered without an orderId: {answer}"))?.to_owned())
+    Ok(order_id.with_context(|| format!("the order service returned no orderId: {answer}"))?.to_owned())
 }
 
 /// Shows events until every saga is complete, and says what is wrong with them.
@@ -140,37 +138,26 @@ fn expected_count(checks: &[SagaCheck]) -> usize {
     checks.iter().map(SagaCheck::expected_count).sum()
 }
 
-/// Commands for a person to try.
-fn addresses(stage: &Stage, started: &Started, front: SocketAddr) -> String {
+/// Prints commands to try and, on the last line, the one address to open. That page links to the others.
+fn print_next_steps(stage: &Stage, front: SocketAddr) {
     let Stage { broker, database_urls, .. } = stage;
     let database_url = database_urls.get("order").map_or("", String::as_str);
-    let logs = started.services().into_iter().flat_map(|services| services.list());
-    let logs: Vec<String> = logs.map(|(_, _, log)| log.display().to_string()).collect();
-    let traces = match (stage.traces, std::env::var("OTEL_EXPORTER_OTLP_ENDPOINT")) {
-        (Some(view), _) => format!("{}   (open it in a browser)", view.page()),
-        (None, Ok(endpoint)) if !endpoint.is_empty() => format!("go to {endpoint}"),
-        (None, _) => "go where the OTEL_* variables say".to_owned(),
-    };
-    let page = stage.console.map_or_else(|| "none".to_owned(), |address| format!("http://{address}"));
-    format!(
+    println!(
         "
-Try it, in another terminal:
-  kcat -b {broker} -L
-  kcat -b {broker} -C -t outbox.event.order -f '%T %k %h\\n%s\\n'
-  http://{front}/                            the shop's own page
-  psql '{database_url}' -c 'SELECT id, sku, state, reason FROM orders'
-  curl -X POST http://{front}/orders -H 'content-type: application/json' \\
+Try these in another terminal:
+  curl http://{front}/orders -H 'content-type: application/json' \\
        -d '{{\"customer\":\"you\",\"sku\":\"bicycle\",\"quantity\":1,\"amountCents\":49900}}'
-  curl http://{front}/orders/ORDER_ID        its saga, step by step
-  curl http://{front}/sagas?state=stuck      what waits for a person
-
-Page    {page}   (topics, groups, connectors and sagas)
-Traces  {traces}
-Logs    {}
-
-Your orders' events will show here. Ctrl-C stops everything.
-{}",
-        logs.join(" "),
-        Event::heading()
-    )
+  pillion consume outbox.event.order -b {broker} --read-committed
+  kcat -b {broker} -L
+  psql '{database_url}' -c 'SELECT id, sku, state, reason FROM orders'
+"
+    );
+    if let Some(console) = stage.console {
+        println!("Console  http://{console}");
+    }
+    if !stage.has_traces {
+        println!("Traces   are exported or disabled as your OTEL_* variables specify");
+    }
+    println!("Logs     {}", stage.log_directory.display());
+    println!("\nNew events appear below. Press Ctrl-C to stop.\n\nOpen http://{front}/");
 }

@@ -29,21 +29,26 @@ impl Started {
     pub(super) fn explain(&self, error: &anyhow::Error, fault: Option<Fault>) -> anyhow::Error {
         let fault = fault.map(|fault| format!(" --fault={}", fault.name())).unwrap_or_default();
         let log = match &self.postgres {
-            Some(postgres) => format!("\nPostgreSQL's log ends:\n{}", end_of_log(&postgres.log_path())),
+            Some(postgres) => format!("\nPostgreSQL's log ends with:\n{}", end_of_log(&postgres.log_path())),
             None => String::new(),
         };
-        anyhow!("demo{fault} failed while {}: {error:#}{}", self.doing, log.trim_end())
+        anyhow!("{error:#}\n`pillion demo{fault}` failed while {}.{}", self.doing, log.trim_end())
     }
 
     /// Waits until a part ends by itself, which is always an error.
     pub(super) async fn ended(&mut self) -> Result<()> {
-        let (Some(services), Some(sidecar), Some(postgres)) =
-            (self.services.as_mut(), self.sidecar.as_mut(), self.postgres.as_mut())
-        else {
+        let (Some(sidecar), Some(postgres)) = (self.sidecar.as_mut(), self.postgres.as_mut()) else {
             bail!("the demo is not set up");
         };
+        // The built-in flow has no service processes.
+        let services = async {
+            match self.services.as_mut() {
+                Some(services) => services.ended().await,
+                None => std::future::pending().await,
+            }
+        };
         tokio::select! {
-            ended = services.ended() => ended,
+            ended = services => ended,
             ended = sidecar.ended() => ended,
             ended = postgres.ended() => ended,
         }

@@ -1,7 +1,11 @@
 //! What a newcomer runs first.
 
-use anyhow::Result;
-use pillion_tests::program;
+use anyhow::{Context, Result};
+use pillion_tests::http::request;
+use pillion_tests::program::{self, Program};
+use pillion_tests::waiting::wait_for;
+use tempfile::TempDir;
+use tokio::process::Command;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_demo_shows_its_orders_in_both_styles_and_ends_with_success() -> Result<()> {
@@ -29,9 +33,9 @@ async fn the_demo_shows_its_orders_in_both_styles_and_ends_with_success() -> Res
 /// Each fault with what must be on the screen beside the demo's own verdict.
 const FAULTS: [(&str, &[&str]); 6] = [
     ("payment-declined", &["PaymentDeclined", "saga ABORTED", "above the limit"]),
-    ("out-of-stock", &["RefundPayment", "saga COMPENSATED", "UNDONE", "of unicorn in stock"]),
+    ("out-of-stock", &["RefundPayment", "saga COMPENSATED", "UNDONE", "not enough stock"]),
     ("db-paused", &["HTTP 500", "saga COMPLETED"]),
-    ("slow-payment", &["asked again", "Payments of the order: COMPLETED"]),
+    ("slow-payment", &["no response, retry 1", "Payments of the order: COMPLETED"]),
     ("duplicate-events", &["saga COMPLETED", "Payments of the order: COMPLETED"]),
     ("poison", &["Parked", "outbox.event.order-2", "saga COMPLETED"]),
 ];
@@ -54,18 +58,130 @@ async fn each_fault_on_request_is_shown_and_ends_as_it_must() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_demo_that_fails_says_at_what_with_which_fault_and_what_postgres_said() -> Result<()> {
     program::path("shop")?;
-    // An address for documentation, which no machine has (RFC 5737).
-    let arguments = ["demo", "--once", "--fault=db-paused", "--listen=192.0.2.1:9092"];
+    let occupied = std::net::TcpListener::bind("127.0.0.1:0")?;
+    let address = occupied.local_addr()?.to_string();
+    let arguments = ["demo", "--once", "--fault=db-paused", "--listen", &address];
     let output = program::command("pillion")?.args(arguments).output().await?;
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(!output.status.success());
     for text in [
-        "--fault=db-paused failed while the broker and the connectors were started",
-        "192.0.2.1:9092",
+        "--fault=db-paused` failed while starting the broker and the connectors",
+        &address,
         "PostgreSQL's log ends",
         "database system is ready to accept connections",
     ] {
         assert!(said.contains(text), "{text} is not said:\n{said}");
     }
     Ok(())
+}
+
+/// A directory with the pillion binary and nothing else, as `cargo install` leaves it.
+fn install_alone() -> Result<TempDir> {
+    let binary = program::path("pillion")?;
+    let directory = tempfile::tempdir_in(binary.parent().context("the binary is in a directory")?)?;
+    // Running a fresh copy can fail with ETXTBSY while another test forks. A hard link is never open for writing.
+    std::fs::hard_link(&binary, directory.path().join("pillion"))?;
+    Ok(directory)
+}
+
+fn demo_in(directory: &TempDir) -> Result<Command> {
+    let mut command = Command::new(directory.path().join("pillion"));
+    for (name, _) in program::command("pillion")?.as_std().get_envs() {
+        command.env_remove(name);
+    }
+    command.arg("demo").current_dir(directory.path()).kill_on_drop(true);
+    Ok(command)
+}
+
+/// Waits for the demo's last line, and returns the `host:port` and the rest of the URL to open.
+async fn address_to_open(demo: &Program) -> Result<(String, String)> {
+    let output = demo.log_with("\nOpen http://").await?;
+    let url = output.lines().last().and_then(|line| line.strip_prefix("Open http://"));
+    let (address, rest) = url.and_then(|url| url.split_once('/')).with_context(|| output.clone())?;
+    Ok((address.to_owned(), rest.to_owned()))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_the_shop_the_demo_shows_the_built_in_flow_and_its_trace() -> Result<()> {
+    let directory = install_alone()?;
+    let mut demo = Program::start("pillion demo", demo_in(&directory)?).await?;
+    let (console, page) = address_to_open(&demo).await?;
+    let shown = demo.log();
+    assert_eq!(shown.matches("  OrderPlaced ").count(), 2, "{shown}");
+    let mut rest = shown.as_str();
+    for text in ["ROLLBACK", "place order", "INSERT outbox", "outbox relay", "INSERT shipments", "cargo install"] {
+        rest = rest.split_once(text).with_context(|| format!("{text} is missing or out of order:\n{shown}"))?.1;
+    }
+    let trace_id = page.strip_prefix("#/traces/").context("the address opens a trace")?;
+    let trace = request(&console, "GET", &format!("/api/trace?id={trace_id}"), &[], None).await?;
+    assert_eq!(trace.body["services"], serde_json::json!(["orders", "pillion", "shipping"]), "{}", trace.text);
+    demo.terminate().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_built_in_flow_runs_again_on_kept_data_and_without_tracing() -> Result<()> {
+    let directory = install_alone()?;
+    // As root, PostgreSQL runs under another account, which must be able to enter the directory.
+    let data = tempfile::tempdir()?;
+    std::fs::set_permissions(data.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
+    for last_order in ["order 3 ", "order 6 "] {
+        let mut command = demo_in(&directory)?;
+        let output = command.args(["--once", "--data-dir"]).arg(data.path()).env("OTEL_SDK_DISABLED", "true").output();
+        let output = output.await?;
+        let shown = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success(), "{shown}\n{}", String::from_utf8_lossy(&output.stderr));
+        assert!(shown.contains(last_order) && !shown.contains("outbox relay"), "{shown}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn flags_that_need_the_shop_say_how_to_install_it() -> Result<()> {
+    let directory = install_alone()?;
+    for flag in ["--fault=poison", "--services-dir=."] {
+        let output = demo_in(&directory)?.args(["--once", flag]).output().await?;
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(1), "{error}");
+        assert!(error.contains("`shop` binary is not in") && error.contains("cargo install"), "{error}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_shop_links_to_the_console_and_polling_creates_no_traces() -> Result<()> {
+    program::path("shop")?;
+    let mut command = program::command("pillion")?;
+    command.arg("demo");
+    let mut demo = Program::start("pillion demo", command).await?;
+    let (shop, _) = address_to_open(&demo).await?;
+    let get = async |address: &str, path: &str| anyhow::Ok(request(address, "GET", path, &[], None).await?.body);
+    let links = get(&shop, "/links").await?;
+    let console = links["consoleUrl"].as_str().and_then(|url| url.split('/').nth(2)).context("a console URL")?;
+    assert_eq!(links["traceUrl"], format!("http://{console}/#/traces/{{traceId}}"));
+
+    let orders = get(&shop, "/orders").await?;
+    assert_eq!(orders["orders"][0]["saga"]["style"], "orchestrated", "the newest order is first: {orders}");
+    let order = format!("/orders/{}", orders["orders"][0]["orderId"].as_str().context("an order ID")?);
+    let polled = ["/", "/healthz", "/sagas?state=stuck", "/customers/guest/orders", &order];
+    for path in polled {
+        assert_eq!(request(&shop, "GET", path, &[], None).await?.status, 200, "{path}");
+    }
+    // A read with a trace context is traced. Once those spans have arrived, any spans of the polls have arrived too.
+    let trace_id = "4bf92f3577b34da6a3ce929d0e0e4736";
+    for path in polled {
+        request(&shop, "GET", path, &[&format!("traceparent: 00-{trace_id}-00f067aa0ba902b7-01")], None).await?;
+    }
+    wait_for("the traced reads", || async {
+        let trace = get(console, &format!("/api/trace?id={trace_id}")).await?;
+        Ok((trace["services"].as_array().map(Vec::len) == Some(3)).then_some(()))
+    })
+    .await?;
+    let traces = get(console, "/api/traces").await?;
+    let traces = traces["traces"].as_array().context("a list of traces")?;
+    let others = traces.iter().filter(|trace| trace["traceId"] != trace_id);
+    let names: Vec<&str> = others.filter_map(|trace| trace["rootName"].as_str()).collect();
+    assert!(names.contains(&"POST /orders"), "{names:?}");
+    let is_polling = |name: &&str| name.starts_with("GET") || name.ends_with(" positions") || name.ends_with(" sagas");
+    assert!(!names.iter().any(is_polling), "{names:?}");
+    demo.terminate().await
 }

@@ -57,11 +57,11 @@ fn what_is_wrong_is_said() {
     reversed[2].1 = 2;
     assert!(check(&reversed).verdict().unwrap_err().contains("repeated or out of order"));
 
-    assert!(check(&[]).verdict().unwrap_err().ends_with("saw nothing"));
+    assert!(check(&[]).verdict().unwrap_err().ends_with("received nothing"));
 
     let mut more = WHOLE.to_vec();
     more.push(("OrderCancelled", 5));
-    assert!(check(&more).verdict().unwrap_err().contains("one too many"));
+    assert!(check(&more).verdict().unwrap_err().contains("unexpected event"));
 }
 
 #[test]
