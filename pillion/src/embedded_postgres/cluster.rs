@@ -236,9 +236,11 @@ fn orphan_of(pid_file: &str, data: &Path) -> Option<Pid> {
 
 /// Whether the process is called `postgres`: a number in a stale file may belong to another program by now.
 fn is_postgres(pid: Pid) -> bool {
-    let command = fs::read_to_string(format!("/proc/{}/comm", pid.as_raw_nonzero()));
-    // Without /proc (macOS) the file's own word has to do.
-    command.map_or(true, |name| name.trim() == "postgres")
+    let pid = pid.as_raw_nonzero().to_string();
+    // macOS has no /proc, and its `ps` prints the program's path.
+    let by_ps = |_| std::process::Command::new("ps").args(["-o", "comm=", "-p", &pid]).output().map(|ps| ps.stdout);
+    let name = fs::read(format!("/proc/{pid}/comm")).or_else(by_ps).unwrap_or_default();
+    Path::new(String::from_utf8_lossy(&name).trim()).ends_with("postgres")
 }
 
 #[cfg(test)]

@@ -185,6 +185,10 @@ impl Launch<'_> {
         };
         let mut command = Command::new(self.binaries.program("postgres"));
         command.arg("-D").arg(self.cluster.data());
+        if cfg!(target_os = "macos") {
+            // Looking up an unset locale starts a thread there, and the postmaster then refuses to run.
+            command.env("LC_ALL", "C");
+        }
         let settings = [
             ("listen_addresses", "127.0.0.1".to_owned()),
             ("port", port.to_string()),
