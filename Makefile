@@ -152,6 +152,7 @@ kafka-files: ## Check that Apache Kafka reads pillion's files: DumpLogSegments, 
 browser-tests: ## Test the web console and the demo's traces in headless Chromium; ONLY=name of a check, PICTURES=directory
 	$(CARGO) build --package pillion --package pillion-saga --bins
 	$(BROWSER_PYTHON) tests/browser/run.py $(BUILD)/debug/pillion $(if $(PICTURES),--pictures $(PICTURES)) $(if $(ONLY),--only $(ONLY))
+	$(if $(ONLY),,$(BROWSER_PYTHON) -B tests/browser/shop.py $(BUILD)/debug/pillion $(if $(PICTURES),--pictures $(PICTURES)))
 	$(if $(ONLY),,python3 tests/browser/traces.py $(BUILD)/debug/pillion $(PICTURES))
 
 newcomer: ## Follow the README to a first event and time each step; PILLION=program; CLONE=1 clones and builds first
