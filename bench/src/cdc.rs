@@ -34,6 +34,15 @@ use crate::server::{Kafka, Program};
 use crate::suite::StealClock;
 use crate::suite::results::{Results, Side};
 
+/// The settings of someone who runs Debezium for low latency and high throughput.
+const TUNED_DEBEZIUM: [&str; 5] = [
+    "poll.interval.ms=5",
+    "max.batch.size=8192",
+    "max.queue.size=32768",
+    "producer.linger.ms=0",
+    "producer.batch.size=262144",
+];
+
 /// What the connector is to promise.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Delivery {
@@ -58,7 +67,7 @@ impl Delivery {
 #[command(after_help = "\
 DEBEZIUM is a program that runs Debezium's engine with the outbox event router and a Kafka sink
 when it is called as
-  DEBEZIUM run --pg URL --bootstrap HOST:PORT --slot SLOT --offsets FILE
+  DEBEZIUM run --pg URL --bootstrap HOST:PORT --slot SLOT --offsets FILE [--set KEY=VALUE]...
 PILLION_POSTGRES_BINARIES is the directory of the PostgreSQL binaries to use instead of the newest installed version.")]
 pub(crate) struct CdcSuite {
     /// Run one round with small backlogs
@@ -73,6 +82,9 @@ pub(crate) struct CdcSuite {
     /// Delivery guarantee of pillion's connector
     #[arg(long, value_enum, default_value = "exactly-once")]
     delivery: Delivery,
+    /// Run Debezium with poll.interval.ms=5, larger batches and linger.ms=0 instead of its defaults
+    #[arg(long)]
+    tuned_debezium: bool,
     /// Path of the pillion binary [default: next to this program]
     #[arg(long)]
     pillion: Option<PathBuf>,
@@ -119,7 +131,12 @@ impl CdcSuite {
         if kafka.is_none() {
             eprintln!("Apache Kafka is not measured: run `make bench-cdc PEERS=1`, or set KAFKA_HOME.");
         }
-        Ways::new(self.directory.clone(), Program::pillion(self.pillion.as_deref())?, kafka, debezium, self.delivery)
+        let pillion = Program::pillion(self.pillion.as_deref())?;
+        let mut ways = Ways::new(self.directory.clone(), pillion, kafka, debezium, self.delivery)?;
+        if self.tuned_debezium {
+            ways.debezium_settings = &TUNED_DEBEZIUM;
+        }
+        Ok(ways)
     }
 
     fn wants(&self, load: &str) -> bool {

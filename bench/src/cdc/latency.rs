@@ -49,7 +49,7 @@ pub(super) fn measure(database: &Database, ways: &Ways, side: Side, rate: u64, s
     relay.start_connector()?;
     database.wait_streaming(SLOT, || relay.check_running())?;
     let rows = rate * scale.paced_seconds;
-    let warm_rows = if side == Side::Kafka { WARM_RATE * scale.warm_seconds } else { WARM_ROWS };
+    let warm_rows = if side == Side::Pillion { WARM_ROWS } else { WARM_RATE * scale.warm_seconds };
     let warm = Writers::start(database, 0..warm_rows, WARM_RATE)?;
     receive(&mut relay, &mut consumer, warm_rows)?;
     warm.end(database)?;

@@ -23,6 +23,8 @@ pub(super) struct Ways {
     broker: Program,
     kafka: Option<Program>,
     debezium: Option<PathBuf>,
+    /// Debezium's properties that differ from its defaults, as `KEY=VALUE`.
+    pub(super) debezium_settings: &'static [&'static str],
     delivery: Delivery,
     telemetry: Telemetry,
 }
@@ -38,7 +40,16 @@ impl Ways {
     ) -> Result<Self> {
         let Program::Pillion(binary) = &pillion else { bail!("the program is not a pillion binary") };
         let telemetry = Telemetry::default();
-        Ok(Self { directory, pillion: binary.clone(), broker: pillion, kafka, debezium, delivery, telemetry })
+        Ok(Self {
+            directory,
+            pillion: binary.clone(),
+            broker: pillion,
+            kafka,
+            debezium,
+            debezium_settings: &[],
+            delivery,
+            telemetry,
+        })
     }
 
     /// From now on our programs trace like this.
@@ -129,7 +140,11 @@ impl<'a> Relay<'a> {
     fn command(&self) -> Command {
         let (folder, bootstrap) = (self.folder.path(), self.broker.address());
         let mut command = match (self.side, &self.ways.debezium) {
-            (Side::Debezium, Some(program)) => debezium(program, &self.url, bootstrap, &self.slot, folder),
+            (Side::Debezium, Some(program)) => {
+                let mut command = debezium(program, &self.url, bootstrap, &self.slot, folder);
+                command.args(self.ways.debezium_settings.iter().flat_map(|setting| ["--set", setting]));
+                command
+            }
             _ => self.pillion(bootstrap),
         };
         for (variable, _) in std::env::vars_os() {

@@ -7,7 +7,7 @@ pub(super) struct Scale {
     pub(super) backlog_rows: u64,
     /// Seconds of a steady load.
     pub(super) paced_seconds: u64,
-    /// Seconds of 1,000 rows a second before it, where our connector is in front of Kafka: its compiler takes a core that long.
+    /// Seconds of 1,000 rows a second before it, where a JVM takes part: its compiler takes a core that long.
     pub(super) warm_seconds: u64,
     /// How often a connector is killed under load.
     pub(super) kills: u32,

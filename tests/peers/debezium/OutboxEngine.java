@@ -34,7 +34,8 @@ import org.apache.kafka.connect.storage.StringConverter;
  * <p>Like Debezium Server's Kafka sink, it sends a whole batch, waits for every acknowledgement and then finishes the
  * batch. {@code --sink kafka}, the default, uses the engine's own formats. {@code --sink connect} writes the bytes that
  * a Kafka Connect worker would, with StringConverter or, given {@code --value-converter json}, JsonConverter for values.
- * {@code --set} passes any engine, connector or {@code transforms.outbox.*} property; all others keep their defaults.
+ * {@code --set} passes any engine, connector or {@code transforms.outbox.*} property, and with the prefix
+ * {@code producer.} a producer property. All others keep their defaults.
  */
 public final class OutboxEngine {
     public static void main(String[] arguments) {
@@ -56,9 +57,11 @@ public final class OutboxEngine {
         }
         Properties properties = properties(options);
         properties.putAll(overrides);
-        var producer = new KafkaProducer<>(
-            Map.<String, Object>of("bootstrap.servers", options.get("--bootstrap"), "acks", "all", "enable.idempotence", "true"),
-            new ByteArraySerializer(), new ByteArraySerializer());
+        var producerConfig = new HashMap<String, Object>(
+            Map.of("bootstrap.servers", options.get("--bootstrap"), "acks", "all", "enable.idempotence", "true"));
+        overrides.stringPropertyNames().stream().filter(name -> name.startsWith("producer."))
+            .forEach(name -> producerConfig.put(name.substring("producer.".length()), overrides.get(name)));
+        var producer = new KafkaProducer<>(producerConfig, new ByteArraySerializer(), new ByteArraySerializer());
 
         // notifying() reads the properties, so using() must come first.
         DebeziumEngine.Builder<?> builder = options.get("--sink").equals("connect")
