@@ -12,7 +12,7 @@ use crate::scene::{Scene, pillion};
 async fn a_deleted_progress_topic_halts_the_connector_until_it_may_adopt_the_slot() -> Result<()> {
     let mut scene = Scene::set().await?;
     scene.connector.terminate().await?;
-    let topics = pillion(&["topic", "list", "-b", &scene.broker.address()]).await?;
+    let topics = pillion(&["topic", "list", "--internal", "-b", &scene.broker.address()]).await?;
     let progress = topics.split_whitespace().find(|word| word.starts_with("__pillion-progress-"));
     pillion(&["topic", "delete", progress.unwrap(), "-b", &scene.broker.address()]).await?;
 
