@@ -92,6 +92,9 @@ async fn progress_of(
 /// The committed records of a topic. Beyond the first 64 MiB, each offset is counted as a record.
 async fn count(client: &KafkaClient, topic: &str) -> Result<u64, AdminError> {
     client.admin().describe_topics(&[topic.to_owned()]).await?;
+    // A count takes up to 2 MiB, and concurrent console requests must not multiply that.
+    static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+    let _counting = ONE_AT_A_TIME.lock().await;
     Ok(client.record_counter(1 << 20).with_fetches_max(256).count_topic(topic).await?.records)
 }
 
