@@ -52,7 +52,8 @@ export function connector(name, settings) {
     setText(notice, problem ?? "");
     tiles.set("State", state, seen.paused ? several(seen.paused.attempts, "failed attempt") : "", kind);
     tiles.set("Published", count(seen.published), `in ${several(seen.transactions, "transaction")}`);
-    tiles.set("Lag", seen.lagMs > 0 ? duration(seen.lagMs / 1000) : "0 s",
+    // A connector that is not streaming receives nothing, so it cannot know the age of the oldest unpublished row.
+    tiles.set("Lag", seen.lagMs > 0 ? duration(seen.lagMs / 1000) : seen.state === "streaming" ? "0 s" : "–",
       !seen.isPolling ? `${bytes(seen.lagBytes)} of WAL` : waiting == null ? "" : `${several(waiting, "row")} waiting`);
     tiles.set("Retained WAL", seen.isPolling ? "none" : bytes(seen.retainedBytes), seen.isPolling ? "polling mode" : limit(health?.slot));
     tiles.set("Dead letters", count(seen.deadLetters), seen.skipped ? `${count(seen.skipped)} skipped` : "since startup", seen.deadLetters ? "warn" : "");
@@ -68,6 +69,7 @@ export function connector(name, settings) {
       // It asks Postgres and the brokers anew, which is not done for each look.
       health = (await fetchJson("api/connector", { name })).health;
       asked = performance.now();
+      if (!seen.isPolling) tiles.set("Retained WAL", bytes(seen.retainedBytes), limit(health.slot));
       parts.replaceChildren(...sections({ ...seen, health }));
       await letters.update({ ...seen, health });
     }

@@ -45,6 +45,6 @@ export function openResetForm(group, topics) {
     table.update(partitions);
     report(error?.message ?? "", "bad");
   }
-  form.addEventListener("change", preview);
+  form.addEventListener("input", preview);
   preview();
 }

@@ -5,7 +5,7 @@ import { Table, Tiles, h, heading, link, tag } from "./dom.js";
 import { between, bytes, count, duration, quantile, rate, several, stateOf } from "./format.js";
 import { fetchJson } from "./server.js";
 
-const titles = ["Records in/s", "Bytes in/s", "Bytes out/s", "Produce p99", "Disk sync p99", "Connections", "Topics", "Log size", "Disk free", "Memory", "CPU", "Uptime"];
+const titles = ["Records in/s", "Bytes in/s", "Bytes out/s", "Produce p99", "Disk sync p99", "Connections", "Topics, incl. internal", "Log size", "Disk free", "Memory", "CPU", "Uptime"];
 
 export function overview() {
   const tiles = new Tiles(titles);
@@ -105,7 +105,7 @@ function show(tiles, seen, before) {
     latency(tiles, "Produce p99", api(broker, "Produce"), api(before?.broker, "Produce"));
     latency(tiles, "Disk sync p99", broker.syncs, before?.broker?.syncs);
     tiles.set("Connections", count(broker.connections), broker.connectionsRefused ? `${count(broker.connectionsRefused)} refused` : "");
-    tiles.set("Topics", count(broker.topics), `${several(broker.partitions, "partition")}, with internal`);
+    tiles.set("Topics, incl. internal", count(broker.topics), several(broker.partitions, "partition"));
     tiles.set("Log size", bytes(broker.logBytes), `${bytes(broker.unsyncedBytes)} unsynced`);
     const { disk } = broker;
     if (disk) tiles.set("Disk free", bytes(disk.freeBytes), `of ${bytes(disk.totalBytes)}`, disk.freeBytes < disk.freeBytesMin * 2 ? "warn" : "");

@@ -72,7 +72,7 @@ function filterForm(query) {
   function offer(services, selected = inputs.service.value) {
     if (offered === (offered = JSON.stringify(services))) return;
     const names = [...new Set([...services, selected])].filter(Boolean);
-    inputs.service.replaceChildren(option("", "All services"), ...names.map((name) => option(name, name)));
+    inputs.service.replaceChildren(option("", "All"), ...names.map((name) => option(name, name)));
     inputs.service.value = selected;
   }
   offer([], query.get("service") ?? "");

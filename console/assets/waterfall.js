@@ -19,11 +19,22 @@ export function trace(id, query) {
   };
   const zoomOut = button("Reset zoom", () => zoom([0, 1]));
   const map = minimap(zoom);
-  const actions = h("div", { class: "actions" }, matches, search, zoomOut, button("Expand all", () => collapse([])), button("Collapse all", () => collapse(state.nodes)));
+  const outline = h("input", { type: "checkbox", checked: query.has("outline"), onchange: arrange });
+  const outlineLabel = h("label", { class: "check", title: "Show only the first span in each service, events and errors" }, outline, "Outline");
+  const actions = h("div", { class: "actions" }, matches, search, zoomOut, outlineLabel, button("Expand all", () => collapse([])), button("Collapse all", () => collapse(state.nodes)));
   const waterfall = h("div", { class: "waterfall card" }, h("div", { class: "ruler" }, h("span", {}, "Service and operation"), ticks), rows);
   const body = h("div", { hidden: true }, summary, map.element, waterfall);
   actions.hidden = true;
   const element = h("div", {}, heading(title, { parent: link("Traces", "traces"), actions }), body);
+
+  function arrange() {
+    const all = tree(state.trace.all);
+    state.nodes = outline.checked ? tree(outlineOf(all)) : all;
+    const depth = Math.max(1, ...state.nodes.map((node) => node.depth));
+    waterfall.style.setProperty("--step", `${Math.min(STEP_MAX, Math.floor(INDENT_MAX / depth) || INDENT_MAX / depth)}px`);
+    map.update(all, state.trace.durationUs || 1);
+    find();
+  }
 
   function zoom(range) {
     state.range = range;
@@ -42,7 +53,8 @@ export function trace(id, query) {
   function toggle(set, spanId) {
     if (!set.delete(spanId)) set.add(spanId);
     const opened = [...state.open].at(-1);
-    history.replaceState(null, "", href("traces", id) + (opened ? `?span=${encodeURIComponent(opened)}` : ""));
+    const parameters = new URLSearchParams({ ...(opened && { span: opened }), ...(outline.checked && { outline: "1" }) });
+    history.replaceState(null, "", href("traces", id) + (parameters.size ? `?${parameters}` : ""));
     render();
   }
 
@@ -57,7 +69,7 @@ export function trace(id, query) {
     for (let index = 0; index < state.nodes.length; index++) {
       const node = state.nodes[index];
       visible.push(spanRow(node, state, position, toggle));
-      if (state.open.has(node.span.spanId)) visible.push(spanDetails(node.span));
+      if (state.open.has(node.span.spanId)) visible.push(spanDetails(node.span.original ?? node.span));
       if (state.collapsed.has(node.span.spanId)) index += node.descendants;
     }
     rows.replaceChildren(...visible);
@@ -69,14 +81,11 @@ export function trace(id, query) {
     const seen = await fetchJson("api/trace", { id });
     const isFirst = shown === "";
     if (shown === (shown = JSON.stringify(seen))) return;
-    Object.assign(state, { trace: seen, nodes: tree(seen.all) });
-    const depth = Math.max(1, ...state.nodes.map((node) => node.depth));
-    waterfall.style.setProperty("--step", `${Math.min(STEP_MAX, Math.floor(INDENT_MAX / depth) || INDENT_MAX / depth)}px`);
+    state.trace = seen;
     body.hidden = actions.hidden = false;
     setText(title, `${seen.rootService}: ${seen.rootName}`);
     summary.replaceChildren(...traceSummary(seen));
-    map.update(state.nodes, seen.durationUs || 1);
-    find();
+    arrange();
     if (isFirst) rows.querySelector(".open")?.scrollIntoView({ block: "center" });
   }
   return { title: `Trace ${id.slice(0, 8)}`, element, update, every: 2_000 };
@@ -112,6 +121,18 @@ function tree(spans) {
     node.parent.hasErrorBelow ||= node.hasErrorBelow || node.span.isError;
   }
   return nodes;
+}
+
+// The spans at which a request enters a service, or that have an event or an error. Each gets the nearest such
+// ancestor as its parent.
+function outlineOf(nodes) {
+  const nearest = new Map();
+  return nodes.flatMap((node) => {
+    const { span, parent } = node;
+    const isKept = span.service !== parent?.span.service || ["server", "consumer"].includes(span.kind) || span.eventType || span.isError;
+    nearest.set(node, isKept ? span.spanId : nearest.get(parent));
+    return isKept ? [{ ...span, parentSpanId: nearest.get(parent) ?? "", original: span }] : [];
+  }).sort((one, other) => one.startUs - other.startUs);
 }
 
 const textOf = (value) => (typeof value === "string" ? value : JSON.stringify(value));
