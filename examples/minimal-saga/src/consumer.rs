@@ -7,6 +7,7 @@
 use anyhow::{Context, Result};
 use deadpool_postgres::Pool;
 use pillion_outbox::inbox;
+use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::consumer::{CommitMode, Consumer, StreamConsumer};
 use rdkafka::message::{BorrowedMessage, Headers};
 use rdkafka::{ClientConfig, Message};
@@ -26,13 +27,19 @@ pub async fn run(
     pool: &Pool,
     handle: impl AsyncFn(&Transaction<'_>, Event) -> Result<()>,
 ) -> Result<()> {
-    let consumer: StreamConsumer = ClientConfig::new()
-        .set("bootstrap.servers", std::env::var("KAFKA_BOOTSTRAP_SERVERS").unwrap_or("127.0.0.1:9092".into()))
+    let mut config = ClientConfig::new();
+    config.set("bootstrap.servers", std::env::var("KAFKA_BOOTSTRAP_SERVERS").unwrap_or("127.0.0.1:9092".into()));
+
+    // Create the topic if it is missing, with the broker's defaults (-1). A consumer is slow to notice a new topic.
+    let new_topic = NewTopic::new(topic, -1, TopicReplication::Fixed(-1));
+    let admin: AdminClient<_> = config.create()?;
+    admin.create_topics([&new_topic], &AdminOptions::new()).await.context("cannot reach KAFKA_BOOTSTRAP_SERVERS")?;
+
+    let consumer: StreamConsumer = config
         .set("group.id", group)
         .set("isolation.level", "read_committed") // pillion publishes in Kafka transactions.
         .set("enable.auto.commit", "false")
         .set("auto.offset.reset", "earliest")
-        .set("allow.auto.create.topics", "true") // The consumer may start before the first event exists.
         .create()?;
     consumer.subscribe(&[topic])?;
 

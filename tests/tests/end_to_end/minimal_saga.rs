@@ -41,8 +41,8 @@ impl Environment {
         command.args(["dev", "--table", "orders.outbox", "--table", "payments.outbox"]);
         command.args(["--listen", "127.0.0.1:0", "--set", "ui.listen=127.0.0.1:0"]);
         let pillion = Program::start("pillion dev", command).await?;
-        let output = pillion.log_with("postgresql://").await?;
-        let url = output.split_whitespace().find(|word| word.starts_with("postgresql://"));
+        let output = pillion.log_with("postgres://").await?;
+        let url = output.split_whitespace().find(|word| word.starts_with("postgres://"));
         let database_url = url.context("pillion dev prints its database URL")?.to_owned();
         let (database, connection) = tokio_postgres::connect(&database_url, NoTls).await?;
         tokio::spawn(connection);
@@ -116,6 +116,7 @@ async fn an_order_is_confirmed_or_compensated_and_redelivery_changes_nothing() -
         assert_eq!(request(&services.address, "POST", "/orders", &[], Some(&order)).await?.status, status);
     }
 
+    assert!(!services.payments.log().contains("ERROR"), "a first start logs no error: {}", services.payments.log());
     services.stop().await?;
     environment.rewind("payments", "outbox.event.order").await?;
     environment.rewind("orders", "outbox.event.payment").await?;
