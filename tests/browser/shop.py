@@ -88,8 +88,8 @@ async def check_outcomes(browser, url, width, style, pictures):
         await wait_for_timeline(browser, labels)
         await browser.wait(f"{text('#saga-state')} === '{state}'")
         assert style in (await browser.evaluate(text("#saga-note"))).lower()
-        top = await browser.evaluate("document.querySelector('#saga').getBoundingClientRect().top")
-        assert 0 <= top < 844 - 200, "the timeline is scrolled into view"
+        box = await browser.evaluate("document.querySelector('#timeline').getBoundingClientRect().toJSON()")
+        assert box["top"] >= 0 and box["bottom"] <= 844, f"the whole timeline is on the screen: {box}"
         await check_layout(browser, width, pictures, state.lower())
 
     await click(browser, "#orders li:nth-child(2) a")

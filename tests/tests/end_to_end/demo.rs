@@ -93,10 +93,10 @@ fn demo_in(directory: &TempDir) -> Result<Command> {
     Ok(command)
 }
 
-/// Waits for the demo's last line, and returns the `host:port` and the rest of the URL to open.
+/// Waits until the demo has finished its orders, and returns the `host:port` and the rest of the URL to open.
 async fn address_to_open(demo: &Program) -> Result<(String, String)> {
     let output = demo.log_with("\nOpen http://").await?;
-    let url = output.lines().last().and_then(|line| line.strip_prefix("Open http://"));
+    let url = output.lines().find_map(|line| line.strip_prefix("Open http://"));
     let (address, rest) = url.and_then(|url| url.split_once('/')).with_context(|| output.clone())?;
     Ok((address.to_owned(), rest.to_owned()))
 }
@@ -183,5 +183,22 @@ async fn the_shop_links_to_the_console_and_polling_creates_no_traces() -> Result
     assert!(names.contains(&"POST /orders"), "{names:?}");
     let is_polling = |name: &&str| name.starts_with("GET") || name.ends_with(" positions") || name.ends_with(" sagas");
     assert!(!names.iter().any(is_polling), "{names:?}");
+    demo.terminate().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_idle_shop_has_no_consumer_lag() -> Result<()> {
+    program::path("shop")?;
+    let mut command = program::command("pillion")?;
+    command.arg("demo");
+    let mut demo = Program::start("pillion demo", command).await?;
+    let output = demo.log_with("\nOpen http://").await?;
+    let console = output.lines().find_map(|line| line.strip_prefix("Console  http://")).context("a console URL")?;
+    wait_for("all six groups to have lag 0", || async {
+        let listing = request(console, "GET", "/api/groups", &[], None).await?.body;
+        let groups = listing["groups"].as_array().context("a list of groups")?;
+        Ok((groups.iter().filter(|group| group["lag"] == 0).count() == 6).then_some(()))
+    })
+    .await?;
     demo.terminate().await
 }

@@ -191,7 +191,8 @@ onSubmit($("register"), async (fields) => {
 
 addEventListener("hashchange", async () => {
   await refresh();
-  $("saga").scrollIntoView({ block: "nearest" });
+  // In the one-column layout, the timeline needs the whole screen to grow into.
+  $("saga").scrollIntoView({ block: matchMedia("(max-width: 820px)").matches ? "start" : "nearest" });
 });
 
 // An address can be registered only once.
