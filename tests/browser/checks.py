@@ -8,7 +8,7 @@ from order_service import OrderService
 from pillion import Pillion
 
 HOSTILE = "<img src=x onerror=\"window.hurt=1\"><script>window.hurt=1</script>"
-VIEWS = ["#/", "#/topics", "#/groups", "#/connectors", "#/sagas", "#/broker"]
+VIEWS = ["#/", "#/topics", "#/groups", "#/connectors", "#/traces", "#/sagas", "#/broker"]
 
 
 async def sound(browser, base):
@@ -40,13 +40,13 @@ async def check_a_broker_without_anything_explains_every_view(browser, program, 
             await shown(browser, pillion.url + "/" + view)
             blank = await browser.evaluate("[...document.querySelectorAll('main .empty')].filter((one) => one.offsetParent && one.textContent.trim().length < 20).length")
             assert blank == 0, f"{view} leaves something blank"
-            if view in ["#/topics", "#/groups", "#/connectors", "#/sagas"]:
+            if view in ["#/topics", "#/groups", "#/connectors", "#/traces", "#/sagas"]:
                 assert await browser.evaluate("[...document.querySelectorAll('main .empty')].some((one) => one.offsetParent)"), view
             await picture(browser, pictures, f"empty-{view.strip('#/') or 'overview'}")
         await browser.open(pillion.url + "/#/no/such/view")
-        assert await browser.evaluate("document.querySelector('h1').textContent") == "There is no such view"
+        assert await browser.evaluate("document.querySelector('h1').textContent") == "Page not found"
         await browser.open(pillion.url + "/#/topic/missing")
-        await browser.wait("document.querySelector('.refusal')?.textContent.includes('no topic')")
+        await browser.wait("document.querySelector('.refusal')?.textContent.includes('topic does not exist')")
         await sound(browser, pillion.url)
         # The browser tells of an answer that says "not found"; so it should.
         browser.errors.clear()
@@ -65,9 +65,9 @@ async def check_every_view_on_real_data(browser, program, pictures):
         await picture(browser, pictures, "overview")
         await shown(browser, pillion.url + "/#/topics", "payments")
         await picture(browser, pictures, "topics")
-        await shown(browser, pillion.url + "/#/topic/payments", "retention.ms")
+        await shown(browser, pillion.url + "/#/topic/payments/configuration", "retention.ms")
         await picture(browser, pictures, "topic")
-        await shown(browser, pillion.url + "/#/topic/payments/messages?value=amount%22:%20199", "1 shown")
+        await shown(browser, pillion.url + "/#/topic/payments/messages?value=amount%22:%20199", "Showing 1 message")
         await picture(browser, pictures, "messages")
         target = await browser.evaluate("document.querySelector('a[href*=\"16686\"]').href")
         assert target == "http://localhost:16686/trace/4bf92f3577b34da6a3ce929d0e0e4736", target
@@ -102,9 +102,9 @@ async def check_a_connector_that_polls_shows_rows_and_no_slot(browser, program, 
         await shown(browser, pillion.url + "/#/connector/default", "Polling")
         await browser.wait("[...document.querySelectorAll('.tile')].some((one) => one.innerText.startsWith('Published') && one.innerText.includes('30'))")
         said = await browser.evaluate("document.querySelector('main').innerText")
-        for text in ["it polls the table", "Polled as", "Rows not published yet", "public.outbox"]:
+        for text in ["polling mode", "Held by", "Unpublished rows", "public.outbox"]:
             assert text in said, f"{text} in {said}"
-        for text in ["Replication slot", "does not exist", "WAL not confirmed", "WAL kept for the slot"]:
+        for text in ["Replication slot", "does not exist", "Unconfirmed WAL"]:
             assert text not in said, f"{text} in {said}"
         assert await browser.evaluate("document.querySelectorAll('main figure').length") == 1
         await picture(browser, pictures, "connector-polling")
@@ -166,8 +166,8 @@ async def check_batches_that_are_too_large_are_named(browser, program, pictures)
 async def check_a_progress_topic_offers_no_way_to_produce(browser, program, pictures):
     async with Pillion(program, "broker", "--set", "ui.allow.writes=true") as pillion:
         pillion.run("topic", "create", "orders", "team-7412345678901234567-pillion")
-        await shown(browser, pillion.url + "/#/topic/orders/messages", "Produce a message")
-        await shown(browser, pillion.url + "/#/topic/team-7412345678901234567-pillion/messages", "read-only")
+        await shown(browser, pillion.url + "/#/topic/orders/messages", "Produce message")
+        await shown(browser, pillion.url + "/#/topic/team-7412345678901234567-pillion/messages", "Read-only")
 
 
 async def check_a_thousand_topics(browser, program, pictures):
@@ -196,7 +196,7 @@ async def check_a_narrow_screen_scrolls_in_one_direction(browser, program, pictu
         pillion.run("produce", name, given="x" * 3000 + "\n")
         pillion.run("consume", name, "--group", name, "-n", "1")
         await browser.size(360, 740)
-        for view in VIEWS + [f"#/topic/{name}", f"#/topic/{name}/messages", f"#/group/{name}"]:
+        for view in VIEWS + [f"#/topic/{name}", f"#/topic/{name}/partitions", f"#/group/{name}"]:
             await shown(browser, pillion.url + "/" + view)
             width = await browser.evaluate("document.documentElement.scrollWidth")
             assert width <= 360, f"{view} is {width} wide"
@@ -206,7 +206,7 @@ async def check_a_narrow_screen_scrolls_in_one_direction(browser, program, pictu
 async def check_the_keyboard_reaches_everything(browser, program, pictures):
     async with Pillion(program) as pillion:
         await shown(browser, pillion.url + "/#/")
-        for key, title in [("t", "Topics"), ("g", "Groups"), ("c", "Outbox"), ("s", "Sagas"), ("b", "Broker"), ("o", "Overview")]:
+        for key, title in [("t", "Topics"), ("g", "Groups"), ("c", "Outbox"), ("r", "Traces"), ("s", "Sagas"), ("b", "Broker"), ("o", "Overview")]:
             await browser.press(key)
             await browser.wait(f"document.title === '{title} · pillion'")
         await browser.press("?")
@@ -238,14 +238,14 @@ async def check_what_is_live_is_not_made_anew(browser, program, pictures):
 async def check_a_message_is_produced_only_where_it_is_allowed(browser, program, pictures):
     async with Pillion(program) as pillion:
         pillion.run("topic", "create", "orders", "--partitions", "1")
-        await shown(browser, pillion.url + "/#/topic/orders/messages", "read-only")
+        await shown(browser, pillion.url + "/#/topic/orders/messages", "Read-only")
         status = await browser.evaluate("fetch('api/messages', {method: 'POST', headers: {'content-type': 'application/json', 'x-pillion-console': '1'}, body: '{\"topic\":\"orders\"}'}).then((answer) => answer.status)")
         assert status == 403, status
         browser.errors.clear()
     async with Pillion(program, "broker", "--set", "ui.allow.writes=true") as pillion:
         pillion.run("topic", "create", "orders", "--partitions", "1")
         await shown(browser, pillion.url + "/#/topic/orders/messages")
-        await browser.evaluate("[...document.querySelectorAll('button')].find((one) => one.textContent === 'Produce a message').click()")
+        await browser.evaluate("[...document.querySelectorAll('button')].find((one) => one.textContent === 'Produce message').click()")
         await browser.wait("document.querySelector('main dialog').open")
         await browser.evaluate("document.querySelector('main dialog textarea').value = '{\"by\": \"hand\"}'")
         await picture(browser, pictures, "produce")
@@ -269,7 +269,7 @@ async def check_a_pillion_that_stops_answering_is_said_so(browser, program, pict
     async with Pillion(program) as pillion:
         await shown(browser, pillion.url + "/#/")
     await browser.wait("!document.querySelector('#lost').hidden")
-    assert await browser.evaluate("document.querySelector('#ready').textContent") == "no answer"
+    assert await browser.evaluate("document.querySelector('#ready').textContent") == "Not responding"
     await picture(browser, pictures, "lost")
     browser.errors.clear()
 
@@ -298,12 +298,12 @@ async def check_sagas_are_shown_by_state_and_step_by_step(browser, program, pict
             await browser.wait("document.querySelector('main').innerText.includes('onerror')")
             await sound(browser, pillion.url)
             await picture(browser, pictures, "sagas")
-            await shown(browser, pillion.url + "/#/sagas?state=aborted", "No saga is aborted")
+            await shown(browser, pillion.url + "/#/sagas?state=aborted", "No sagas were aborted")
             await browser.evaluate("[...document.querySelectorAll('.tabs a')].find((one) => one.textContent === 'Stuck').click()")
             await browser.wait("location.hash === '#/sagas?state=stuck' && document.querySelectorAll('main tbody tr').length === 1")
             await browser.evaluate("document.querySelector('main tbody a').click()")
             await browser.wait("document.querySelectorAll('main tbody tr').length === 4", "its steps")
-            await browser.wait("document.querySelector('main').innerText.includes('waits for a person')")
+            await browser.wait("document.querySelector('main').innerText.includes('needs an operator')")
             rows = await browser.evaluate("[...document.querySelectorAll('main tbody tr')].map((row) => row.innerText)")
             assert "payment" in rows[1] and "succeeded" in rows[1] and "+1.0 s" in rows[1], rows
             target = await browser.evaluate("document.querySelector('main a[href*=\"16686\"]').href")

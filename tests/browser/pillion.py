@@ -29,7 +29,8 @@ class Pillion:
             self.program, self.command, "--data-dir", str(self.directory / "data"), "--listen", "127.0.0.1:0",
             "--set", "ui.listen=127.0.0.1:0", *self.arguments,
         ]
-        environment = {**os.environ, "PILLION_LOG": "info", "PILLION_LOG_FORMAT": "human", "NO_COLOR": "1"}
+        inherited = {name: value for name, value in os.environ.items() if not name.startswith("OTEL_")}
+        environment = {**inherited, "PILLION_LOG": "info", "PILLION_LOG_FORMAT": "human", "NO_COLOR": "1"}
         self.out = open(self.directory / "out", "wb")
         self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=self.out, stderr=self.log, env=environment)
         self.url = await self.find("log", r"console on (http://\S+)")
@@ -59,9 +60,9 @@ class Pillion:
         await until("being ready", lambda: asyncio.to_thread(asked))
 
     def run(self, *arguments, given=""):
-        """Another command of pillion's, against this one."""
+        """Another command of pillion's, against this one. Returns its standard output."""
         command = [self.program, *arguments, "--bootstrap", self.address]
-        subprocess.run(command, input=given.encode(), check=True, timeout=PATIENCE * 2, stdout=subprocess.DEVNULL)
+        return subprocess.run(command, input=given.encode(), check=True, timeout=PATIENCE * 2, stdout=subprocess.PIPE).stdout.decode()
 
     async def insert(self, rows, event="OrderPlaced"):
         """Rows into the outbox of `pillion dev`."""

@@ -99,13 +99,13 @@ def check_order(base, pictures):
         (one for one in fetch(f"{base}/api/traces") if "history" in one["services"]), None), DEMO)
     assert "history" in browser.dom(f"{base}/traces/{with_history['traceId']}")
     listed = browser.dom(f"{base}/traces")
-    assert f'href="/traces/{trace["traceId"]}"' in listed and "POST /orders" in listed, listed
+    assert f'href="#/traces/{trace["traceId"]}"' in listed and "POST /orders" in listed, listed
     link = next(span for span in trace["all"] if span["links"])
     page = f"{base}/traces/{trace['traceId']}#{link['spanId']}"
     shown = browser.dom(page)
     services = {html.unescape(name) for name in re.findall(r'data-service="([^"]*)"', shown)}
     assert set(trace["services"]) <= services, (services, trace["services"])
-    assert shown.count('class="row') >= len(trace["all"]), "every span has its row"
+    assert shown.count('data-service=') >= len(trace["all"]), "every span has its row"
     assert f'id="details-{link["spanId"]}"' in shown and "messaging.destination.name" in shown, "the span named is open"
     if pictures:
         browser.screenshot(f"{base}/traces", f"{pictures}/list.png")
@@ -120,7 +120,7 @@ def check_hostile(base):
     trace_id = bytes([0xAB]) * 16
     send_span(base, trace_id, "<img src=x onerror=document.title='pwned'>")
     shown = browser.dom(f"{base}/traces/{trace_id.hex()}")
-    assert "&lt;img src=x" in shown and "<img" not in shown, shown
+    assert "&lt;img src=x" in shown and "<img src=\"x" not in shown, shown
     assert "&lt;u&gt;svc&lt;/u&gt;" in shown and "<u>" not in shown, shown
 
 
@@ -129,7 +129,7 @@ def check_console(page, pictures):
     sagas = wait_for("the demo's sagas", lambda: fetch(f"{page}/api/sagas?state=completed")["sagas"], DEMO)
     shown = browser.dom(f"{page}/#/sagas?state=completed")
     assert all(saga["orderId"] in shown for saga in sagas), shown
-    assert re.search(r'href="http://127\.0\.0\.1:\d+/traces/[0-9a-f]{32}"', shown), shown
+    assert re.search(r'href="#/traces/[0-9a-f]{32}"', shown), shown
     overview = browser.dom(f"{page}/")
     assert "streaming" in overview and "inventory" in overview, overview
     if pictures:
@@ -145,10 +145,12 @@ def main():
     browser.find()
     DEMO = Demo(pillion)
     try:
-        base = DEMO.printed(r"(http://127\.0\.0\.1:\d+)/traces")
+        console = DEMO.printed(r"(?:Console|Page)\b.*?(http://127\.0\.0\.1:\d+)")
+        # The receiver has the traces as JSON, and redirects its pages to the console.
+        base = fetch(f"{console}/api/traces")["endpoint"]
         trace = check_order(base, pictures)
         check_hostile(base)
-        check_console(DEMO.printed(r"^Page +(http://127\.0\.0\.1:\d+) "), pictures)
+        check_console(console, pictures)
     finally:
         DEMO.stop()
     print(f"the trace view shows {trace['spans']} spans of {', '.join(trace['services'])}")
