@@ -104,7 +104,7 @@ impl Program {
         let first_line = first_line.trim().to_owned();
         let mut program = Self { name: name.to_owned(), child, first_line, log, listeners: vec![errors] };
         ensure!(matches!(read, Ok(Ok(length)) if length > 0), "{name} did not start:\n{}", program.log());
-        program.listeners.push(keep(stdout.into_inner(), Arc::clone(&program.log)));
+        program.listeners.push(keep(stdout, Arc::clone(&program.log)));
         Ok(program)
     }
 
