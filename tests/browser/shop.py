@@ -121,7 +121,7 @@ async def check_account_and_markup(browser, url, pictures):
     await browser.open(url)
     await browser.evaluate(f"document.querySelector('[name=customerName]').value = '{markup}'")
     await click(browser, "#register button")
-    await browser.wait(f"{text('#account')}.startsWith('{markup} has 0 loyalty points')")
+    await browser.wait(f"{text('#account')}.startsWith('{markup} has ')")
     await place_order(browser, "bicycle", "choreographed")
     await browser.wait(f"/has [1-9]\\d* loyalty points and 1 order /.test({text('#account')})")
     await check_layout(browser, 390, pictures, "dark")

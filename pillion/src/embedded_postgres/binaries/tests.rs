@@ -48,7 +48,7 @@ fn an_old_or_incomplete_installation_says_what_is_wrong() {
     let directory = tempfile::tempdir().unwrap();
     let old = directory.path().join("old");
     install(&old, "postgres (PostgreSQL) 13.20");
-    assert!(Binaries::inspect(&old, None).unwrap_err().to_string().contains("14 or newer is needed"));
+    assert!(Binaries::inspect(&old, None).unwrap_err().to_string().contains("14 or newer is required"));
 
     fs::remove_file(old.join("initdb")).unwrap();
     let error = Binaries::inspect(&old, None).unwrap_err().to_string();
