@@ -59,11 +59,11 @@ impl ClusterFlags {
         self.resolve()?.connect().await
     }
 
-    /// Combines flags, environment and profile. The current profile applies only when no address is given, so that its
-    /// credentials never go to another cluster.
+    /// Combines flags, environment and profile. The current profile applies only when no address is given, and
+    /// `PILLION_PROFILE` only without `-b`, so that credentials do not go to another cluster by accident.
     pub(super) fn resolve(&self) -> Result<Cluster> {
         let from_environment = variable("PILLION_BOOTSTRAP");
-        let named = self.profile.clone().or_else(|| variable("PILLION_PROFILE"));
+        let named = self.profile.clone().or_else(|| variable("PILLION_PROFILE").filter(|_| self.bootstrap.is_none()));
         let profile = match &named {
             Some(name) => Some(Profiles::load()?.get(name)?.clone()),
             None if self.bootstrap.is_none() && from_environment.is_none() => Profiles::load()?.current()?.cloned(),

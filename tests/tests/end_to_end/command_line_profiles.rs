@@ -66,7 +66,9 @@ async fn credentials_are_private_and_go_only_to_their_cluster() -> Result<()> {
     // This broker has no SASL, so a command succeeds only without the credentials.
     let (code, error) = run(&home, &[], "topic list").await?;
     assert!(code == 1 && error.contains("does not support SASL"), "{error}");
-    assert_eq!(run(&home, &[], &format!("topic list -b {}", broker.address())).await?.0, 0);
+    for environment in [&[][..], &[("PILLION_PROFILE", "secure")]] {
+        assert_eq!(run(&home, environment, &format!("topic list -b {}", broker.address())).await?.0, 0);
+    }
 
     let saved = std::fs::read(&file)?;
     assert_eq!(run(&home, &[], "profile set secure --unset sasl.username").await?.0, 1);

@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use pillion_test_postgres::{HeldPort, Server};
 use pillion_tests::program::{self, Program};
 use pillion_tests::waiting::{PATIENCE, wait_for};
-use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
 use tokio::time::timeout;
 
@@ -162,6 +162,35 @@ async fn run_prints_a_banner_and_names_an_empty_data_directory_beside_a_used_slo
         assert!(logs.contains("pillion started") && logs.lines().all(|line| line.starts_with('{')), "{logs}");
         assert_eq!((ended.status.code(), String::from_utf8(ended.stdout)?.lines().count()), (Some(1), 1));
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_names_a_connector_that_was_paused_in_the_console() -> Result<()> {
+    let (broker, console) = (Broker::start(&[]).await?, TcpListener::bind("127.0.0.1:0").await?);
+    let properties = std::fs::read_to_string(broker.data().join("meta.properties"))?;
+    let overview = serde_json::json!({
+        "version": "1",
+        "broker": {
+            "clusterId": properties.lines().find_map(|line| line.strip_prefix("cluster.id=")),
+            "receivedBytes": 0, "sentBytes": 0, "connections": 0,
+        },
+        "connectors": [{ "name": "orders", "state": "stopped", "published": 0, "suspendedSinceMs": 1 }],
+    })
+    .to_string();
+    let response =
+        format!("HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{overview}", overview.len());
+    let command = format!("status -b {} --console http://{}/", broker.address(), console.local_addr()?);
+    let serving = tokio::spawn(async move {
+        while let Ok((stream, _)) = console.accept().await {
+            let mut lines = BufReader::new(stream).lines();
+            while lines.next_line().await.unwrap().is_some_and(|line| !line.is_empty()) {}
+            lines.get_mut().write_all(response.as_bytes()).await.unwrap();
+        }
+    });
+    let (_, screen, error) = run(&command).await?;
+    serving.abort();
+    assert!(screen.contains("connector orders was paused in the web console"), "{screen}{error}");
     Ok(())
 }
 

@@ -51,6 +51,8 @@ pub(super) struct Connector {
     pub(super) published: u64,
     pub(super) last_error: Option<String>,
     pub(super) paused: Option<Pause>,
+    /// When a person paused it in the web console.
+    pub(super) suspended_since_ms: Option<i64>,
 }
 
 /// The failure that a connector is paused by.

@@ -170,7 +170,7 @@ fn connector_row(connector: &Connector, look: &Look, rates: &Rates) -> [String; 
     let polling = health.and_then(|health| health.polling.as_ref());
     let polls = polling.map(|polling| if polling.holder.is_some() { "polling" } else { "not running" });
     let state = match (known, health, slot) {
-        (Some(known), ..) if known.paused.is_some() => "paused".to_owned(),
+        (Some(known), ..) if known.paused.is_some() || known.suspended_since_ms.is_some() => "paused".to_owned(),
         (Some(known), ..) => known.state.clone(),
         (None, None, _) => "unknown".to_owned(),
         (None, Some(_), None) => polls.unwrap_or("no slot").to_owned(),
@@ -210,6 +210,10 @@ fn write_errors(out: &mut impl Write, look: &Look) -> io::Result<()> {
             let (name, time) = (&connector.name, duration::text(elapsed_since(pause.since_ms)));
             errors.push(format!("connector {name} has been paused for {time}: {}", pause.reason));
         }
+        errors.extend(connector.suspended_since_ms.map(|since_ms| {
+            let time = duration::text(elapsed_since(since_ms));
+            format!("connector {} was paused in the web console {time} ago; resume it there", connector.name)
+        }));
         let paused_by = connector.paused.as_ref().map(|pause| &pause.reason);
         let last = connector.last_error.as_ref().filter(|error| Some(*error) != paused_by);
         errors.extend(last.map(|error| format!("connector {}, last error: {error}", connector.name)));
