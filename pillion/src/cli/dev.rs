@@ -103,14 +103,16 @@ impl Arguments {
             if let Some(traces) = &traces {
                 sidecar.show_traces(traces);
             }
-            let outcome = match sidecar.announce().and_then(|()| print_addresses(&sidecar, &url, traces.as_ref())) {
-                Ok(()) => tokio::select! {
-                    () = stop.cancelled() => Ok(()),
-                    ended = sidecar.ended() => ended,
-                    ended = postgres.ended() => ended,
-                },
-                Err(error) => Err(error),
-            };
+            let table = self.tables.first().and_then(|list| list.split(',').next()).unwrap_or("outbox");
+            let outcome =
+                match sidecar.announce().and_then(|()| print_addresses(&sidecar, &url, table, traces.as_ref())) {
+                    Ok(()) => tokio::select! {
+                        () = stop.cancelled() => Ok(()),
+                        ended = sidecar.ended() => ended,
+                        ended = postgres.ended() => ended,
+                    },
+                    Err(error) => Err(error),
+                };
             outcome.and(sidecar.stop().await)
         };
         let outcome = served.await;
@@ -133,7 +135,7 @@ impl Default for PostgresFlags {
     }
 }
 
-fn print_addresses(sidecar: &Sidecar, url: &str, traces: Option<&TraceStore>) -> Result<()> {
+fn print_addresses(sidecar: &Sidecar, url: &str, table: &str, traces: Option<&TraceStore>) -> Result<()> {
     let address = sidecar.broker_address().context("the broker has no address")?;
     let mut stdout = std::io::stdout().lock();
     writeln!(stdout, "\nPostgreSQL  {url}\nKafka       {address}")?;
@@ -153,7 +155,7 @@ To see your service's traces, start it with:
         stdout,
         "
 Write an event:
-  psql '{url}' -c \"INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload) VALUES (gen_random_uuid(), 'order', '42', 'OrderPlaced', '{{}}')\"
+  psql '{url}' -c \"INSERT INTO {table} (id, aggregatetype, aggregateid, type, payload) VALUES (gen_random_uuid(), 'order', '42', 'OrderPlaced', '{{}}')\"
 Read it:
   kcat -b {address} -C -t outbox.event.order
   pillion consume outbox.event.order -b {address} --read-committed --json
