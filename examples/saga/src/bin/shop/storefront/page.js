@@ -149,7 +149,8 @@ async function refresh() {
     const id = location.hash.slice(1) || orders[0]?.orderId;
     const order = id ? await findOrder(id) : null;
     if (thisRefresh !== latestRefresh) return;
-    showOrders(orders, id);
+    // The selected order was read last, so its state is newer than the list's.
+    showOrders(orders.map((listed) => (listed.orderId === order?.orderId ? order : listed)), id);
     showSaga(order, id ? "This order does not exist." : "Place an order to see its steps here.");
     if (order && !SAGA_STATES[order.saga.state].ended && !order.saga.isParked) delay = ACTIVE_POLL_MS;
     if (customerId) await showAccount();
