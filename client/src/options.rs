@@ -21,7 +21,7 @@ pub struct ClientOptions {
     /// discarded, and its request fails with [`crate::ConnectionError::Decode`]. With `None`, the default, a response
     /// may have 100 MiB.
     pub max_response_size: Option<usize>,
-    /// Whether connecting fails at once, with [`crate::ClientError::Connection`], if every bootstrap server refuses the
+    /// Whether connecting fails within a second, with [`crate::ClientError::Connection`], if every bootstrap server refuses the
     /// connection or has an unknown host name, or if one lacks an API that connecting needs. By default they are retried
     /// until the request timeout. A client that has connected always retries.
     pub fail_if_unreachable: bool,

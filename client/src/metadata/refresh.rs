@@ -17,6 +17,10 @@ use crate::client::ClientConfig;
 use crate::connection::{CloseOnDrop, Connection, ConnectionError, Connector, Pool};
 use crate::error::ClientError;
 
+/// How long a refused connection is retried even by a client that fails at once, so that a script can start a broker in
+/// the background and use it on the next line.
+const START_GRACE: Duration = Duration::from_millis(500);
+
 /// REBOOTSTRAP_REQUIRED (KIP-1102): the broker wants its clients to start over.
 const REBOOTSTRAP_REQUIRED: i16 = 129;
 
@@ -43,12 +47,13 @@ impl Refresher {
         let refresher = Self { metadata, pool, connector, bootstrap_servers, max_age: config.metadata_max_age };
         let (mut last, fails_at_once) = (None, refresher.connector.options.fail_if_unreachable);
         let search = async {
-            let mut failures = 0;
+            let (mut failures, began) = (0, Instant::now());
             loop {
+                let is_final = |error: &_| is_absent(error) && began.elapsed() >= START_GRACE;
                 match refresher.ask_bootstrap_servers().await {
                     Ok(()) => return None,
                     Err(Some(error)) if error.needs_other_settings() => return Some(error),
-                    Err(Some(error)) if fails_at_once && (is_absent(&error) || !error.is_retriable()) => {
+                    Err(Some(error)) if fails_at_once && (is_final(&error) || !error.is_retriable()) => {
                         return Some(error);
                     }
                     Err(error) => last = error,
