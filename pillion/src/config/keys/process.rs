@@ -49,7 +49,7 @@ pub(super) const KEYS: &[Key] = &[
         expected: "true or false",
         default: Some("false"),
         change: Change::AtStart,
-        purpose: "whether the web console may make changes, such as producing messages and replaying dead letters",
+        purpose: "whether the web console may produce records, replay dead letters, create, configure and delete topics, reset offsets and pause connectors",
     },
     Key {
         name: ConsoleConfig::TRACE_URL,
