@@ -1,19 +1,17 @@
 #!/usr/bin/env python3
-"""A stranger's way to the first event of their own: README.md's "Your own service", step by step, with the time of each.
+"""Follows the README's quick start and times each step.
 
     tests/newcomer/run.py [--clone] [PILLION]
 
-The database is the stranger's own: a PostgreSQL that stands beside, with a table of orders. What is typed stands in
-README.md word for word, but for addresses, which are free ones here; a step that is no longer there fails. With --clone
-the way begins with a clone of this repository and `cargo install`, into folders that are gone afterwards. The time a person
-takes to read and to type is not counted. Needs PostgreSQL's initdb, postgres and psql.
+Each command must appear in README.md word for word; only the addresses are replaced by free ones. With --clone, it starts
+from a clone of this repository and `cargo install`, in temporary folders. Needs PostgreSQL's initdb, postgres and psql.
 """
 
 import argparse
-import json
 import os
 import pathlib
 import re
+import shlex
 import shutil
 import subprocess
 import sys
@@ -30,7 +28,9 @@ ROOT = pathlib.Path(__file__).resolve().parents[2]
 INSTALL = "cargo install --locked --path pillion"
 INIT = "pillion outbox init --postgres postgresql://postgres@localhost/shop --apply"
 RUN = "pillion run --postgres postgresql://postgres@localhost/shop"
-READ = "pillion consume outbox.event.order --json"
+READ = r"pillion consume outbox.event.order --read-committed --wait --count 1 --format '%k %s\n'"
+ORDERS = "CREATE TABLE orders (id int PRIMARY KEY, state text)"
+EVENT = '42 {"total": 100}'
 
 
 class Way:
@@ -52,8 +52,8 @@ class Way:
         return result
 
     def event(self):
-        """The SQL of step 4."""
-        found = re.search(r"```sql\n(BEGIN;.*?COMMIT;\n)```", self.readme, re.DOTALL)
+        """The transaction that writes the order and its event."""
+        found = re.search(r"<<'SQL'\n(BEGIN;.*?COMMIT;\n)SQL\n", self.readme, re.DOTALL)
         if not found:
             raise Failed("README.md has no transaction to copy")
         return found.group(1)
@@ -76,24 +76,20 @@ def install(way, folder):
     return f"{root}/bin/pillion"
 
 
-def read(pillion, address, expected):
-    """The first event, asked for as a person would: again when the topic is not there yet."""
-    def ask():
-        command = [pillion, *READ.split()[1:], "-b", address, "--count", "1", "--timeout", "5"]
-        answer = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
-        return json.loads(answer.stdout.splitlines()[0]) if answer.returncode == 0 and answer.stdout else None
-    event = wait_for("the event", ask, 60, 0.05)
-    if event["key"] != "42" or expected not in json.dumps(event):
-        raise Failed(f"another event came: {event}")
-    return event
+def read(pillion, address):
+    """Consumes the first event."""
+    command = [pillion, *shlex.split(READ)[1:], "-b", address]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    if done.stdout.strip() != EVENT:
+        raise Failed(f"expected {EVENT}, but got: {done.stdout}{done.stderr}")
 
 
 def walk(way, pillion, folder):
     postgres = Postgres(folder)
     server = None
     try:
-        postgres.query("DROP TABLE outbox; CREATE TABLE orders (id int PRIMARY KEY, state text);"
-                       " INSERT INTO orders VALUES (42, 'PLACED')")
+        postgres.query("DROP TABLE outbox")
+        way.step("create a table", ORDERS, lambda: postgres.query(ORDERS))
         url = lambda typed: typed.replace("postgresql://postgres@localhost/shop", postgres.url)  # noqa: E731
         way.step("prepare the database", INIT, lambda: run([pillion, *url(INIT).split()[1:]]))
         port, console = free_ports(2)
@@ -110,8 +106,7 @@ def walk(way, pillion, folder):
             return program
         server = way.step("run it", RUN, start)
         way.step("write an event", way.event(), lambda: postgres.query(way.event()))
-        event = way.step("read it", READ, lambda: read(pillion, f"127.0.0.1:{port}", "OrderPaid"))
-        print(f"The event: {json.dumps(event)}")
+        way.step("read it", READ, lambda: read(pillion, f"127.0.0.1:{port}"))
     finally:
         if server:
             server.stop()

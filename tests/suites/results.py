@@ -10,15 +10,14 @@ import fnmatch
 import re
 from dataclasses import dataclass
 
-HEAD = """# Other projects' test suites
+HEAD = """# Client libraries' test suites
 
-What the test suites of Kafka's client libraries say of this broker, beside Apache Kafka 4.4.0 on one node. `make suites`
-runs them and rewrites this file; CONTRIBUTING.md says how. *Bar* is what Apache Kafka passes of the tests that reach a
-broker; *passed* is how many of these pass here. A test that is lost at first and passes when it is run once more by itself
-counts, and is named below: these suites measure time. Each test of the bar that is lost has its cause below; what passes
-here and not on Apache Kafka is named too. `streams_kill.py` runs Streams' smoke test with the broker killed in the middle.
+These are the results of the client libraries' own tests on pillion's broker, compared with one node of Apache Kafka 4.4.0.
+`make suites` runs them and rewrites this file. *Pass on Kafka* counts the tests that reach a broker and pass there, and *pass
+here* counts those of them that pass on pillion. Some tests depend on timing, so a failed test is retried once by itself. The
+sections below list each failure with its cause, each pass after a retry, and each test that passes only here.
 
-| suite | what it is | broker tests | bar | passed | run |
+| suite | description | broker tests | pass on Kafka | pass here | run |
 |---|---|---|---|---|---|
 """
 
@@ -85,8 +84,8 @@ class Results:
             if cause is None:
                 unexplained.append(f"{row.name}/{test}")
             outcome = row.again.get(test) or row.outcomes.get(test) or "not run"
-            lines.append(f"- lost: `{test}` ({outcome}): {cause or UNEXPLAINED}")
-        lines += [f"- passed when run once more: `{test}`" for test in row.passed_late()]
+            lines.append(f"- failed: `{test}` ({outcome}): {cause or UNEXPLAINED}")
+        lines += [f"- passed on retry: `{test}`" for test in row.passed_late()]
         lines += [f"- passed here, not on Apache Kafka: `{test}`" for test in row.won()]
         self.sections[row.name] = "\n".join(lines)
         self.write()
@@ -94,7 +93,7 @@ class Results:
 
     def refreshed(self, name, line):
         """A line of an earlier run, with the cause that is known by now."""
-        match = re.fullmatch(r"(- lost: `(.+)` \(.*?\): )(.*)", line)
+        match = re.fullmatch(r"(- failed: `(.+)` \(.*?\): )(.*)", line)
         return f"{match[1]}{self.cause(name, match[2]) or UNEXPLAINED}" if match else line
 
     def write(self):

@@ -1,4 +1,6 @@
-//! Figures and versions that stand in two files are the same in both.
+//! Figures, versions and messages that the manual repeats agree with their sources.
+
+use std::path::Path;
 
 use crate::root;
 
@@ -52,11 +54,64 @@ fn suites_have_the_results_of_their_last_run() {
     assert!(held >= 9, "RESULTS.md has {held} suites");
 }
 
+/// The lines between a second-level heading and the next one.
+fn section<'a>(page: &'a str, heading: &str) -> &'a str {
+    let (_, rest) = page.split_once(&format!("\n## {heading}\n")).unwrap();
+    rest.split("\n## ").next().unwrap()
+}
+
 #[test]
-fn the_comparison_has_the_connectors_figures() {
-    let (comparison, connector) = (read("docs/comparison.md"), read("docs/connector.md"));
-    for figure in ["52,600", "11,800", "62,900", "12,600", "1,670 MB", "0, 443", "16 MB", "19 ms"] {
-        assert!(comparison.contains(figure), "docs/comparison.md no longer has {figure}: hold its new figure here");
-        assert!(connector.contains(figure), "docs/connector.md has another figure in place of {figure}");
+fn the_readme_repeats_figures_of_the_performance_page() {
+    let (readme, performance) = (read("README.md"), read("docs/performance.md"));
+    let measured: Vec<&str> = rows(&performance).into_iter().flatten().flat_map(|cell| cell.split(" / ")).collect();
+    // The first two rows are the table's header.
+    let figures: Vec<&str> = rows(section(&readme, "Performance")).iter().skip(2).map(|row| row[2]).collect();
+    assert!(!figures.is_empty(), "README.md has no figures");
+    for figure in figures {
+        assert!(measured.contains(&figure), "README.md has {figure}, but docs/performance.md does not");
     }
+}
+
+/// Appends the Rust sources below `folder`, without test files, and with continued string literals joined.
+fn append_sources(folder: &Path, sources: &mut String) {
+    for entry in std::fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        if path.file_stem().is_some_and(|stem| stem == "tests") {
+            continue;
+        }
+        if path.is_dir() {
+            append_sources(&path, sources);
+        } else if path.extension().is_some_and(|extension| extension == "rs") {
+            sources.extend(std::fs::read_to_string(path).unwrap().split("\\\n").map(str::trim_start));
+        }
+    }
+}
+
+/// Whether the parts of `message` between its `…` appear in `line`, in order.
+fn contains_message(line: &str, message: &str) -> bool {
+    message.split('…').try_fold(line, |rest, part| Some(rest.split_once(part)?.1)).is_some()
+}
+
+#[test]
+fn the_troubleshooting_page_quotes_messages_that_exist() {
+    let mut sources = String::new();
+    for name in ["broker", "cdc", "client", "console", "pillion", "trace-context", "wire"] {
+        append_sources(&root().join(name).join("src"), &mut sources);
+    }
+    let code: Vec<&str> = sources.lines().filter(|line| !line.trim_start().starts_with("//")).collect();
+    let page = read("docs/troubleshooting.md");
+    let quoted = rows(&page).into_iter().map(|row| row[1]).filter(|cell| cell.starts_with('`'));
+    let messages: Vec<&str> = quoted.flat_map(|cell| cell.split('`').skip(1).step_by(2)).collect();
+    assert!(messages.len() > 30, "only {} messages were found", messages.len());
+    let unknown: Vec<_> =
+        messages.iter().filter(|message| !code.iter().any(|line| contains_message(line, message))).collect();
+    assert!(unknown.is_empty(), "docs/troubleshooting.md quotes messages that are not in the sources: {unknown:#?}");
+}
+
+#[test]
+fn a_message_matches_only_with_all_its_parts_in_order() {
+    let line = "slot {slot} is at {confirmed}, but";
+    assert!(contains_message(line, "slot … is at …"));
+    assert!(!contains_message(line, "slot … stands at …"));
+    assert!(!contains_message(line, "is at … slot {"));
 }

@@ -54,7 +54,7 @@ fn the_readme_leads_to_every_page() {
 #[test]
 fn a_link_that_leads_nowhere_is_found() {
     assert_eq!(
-        complaints("docs/log.md", "[a](nowhere.md) [b](#no-heading) [c](log.md#the-log) [d](https://x/y)").len(),
+        complaints("docs/storage.md", "[a](nowhere.md) [b](#no-heading) [c](storage.md#files) [d](https://x/y)").len(),
         2
     );
 }

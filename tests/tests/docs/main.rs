@@ -1,7 +1,7 @@
 //! The documentation's commands run as they stand there: each page's in order, on pillions and a Postgres of its own.
 //!
 //! What cannot run here is marked in the page, in a comment that its readers do not see, with the reason; a command that
-//! is neither run nor marked fails the test. `PAGE=docs/log.md` runs one page.
+//! is neither run nor marked fails the test. `PAGE=docs/storage.md` runs one page.
 
 #![allow(clippy::unwrap_used)]
 

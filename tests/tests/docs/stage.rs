@@ -106,6 +106,7 @@ impl Stage {
         }
         command.args(&words[1..]).env("PATH", std::env::join_paths(paths)?).current_dir(self.folder.path());
         command.env("PILLION_LISTENERS", "PLAINTEXT://127.0.0.1:0").env("PILLION_UI_LISTEN", "127.0.0.1:0");
+        command.env("XDG_CONFIG_HOME", self.folder.path());
         if let Some(broker) = self.usual_broker() {
             command.env("PILLION_BOOTSTRAP", broker);
         }
