@@ -1,4 +1,4 @@
-# Alerting rules for pillion. Load this file with `rule_files` in prometheus.yml. docs/operations.md explains each alert.
+# Alerting rules for pillion. Load this file with `rule_files` in prometheus.yml. docs/monitoring.md explains each alert.
 groups:
   - name: pillion
     rules:

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# A data directory's way from Apache Kafka to pillion and back, as docs/log.md tells it. Kafka writes topics and a
+# A data directory's way from Apache Kafka to pillion and back, as docs/kafka.md tells it. Kafka writes topics and a
 # group's offsets; pillion takes the directory over, is killed, recovers and goes on; Kafka starts on it again, and takes
 # in a topic that was made meanwhile. Every record must be there each time, and what Kafka acknowledges then must be in
 # its log.

@@ -58,13 +58,12 @@ async fn dashboard_and_alerts_ask_for_what_there_is_and_leave_nothing_out() {
     assert_eq!([count("- alert:"), count("summary:"), count("description:")], [watched.len(); 3]);
     assert_eq!(unknown(&watched, &known), [""; 0]);
 
-    let operations = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/operations.md")).unwrap();
-    let undocumented: Vec<&String> =
-        families.keys().filter(|name| !operations.contains(&format!("`{name}`"))).collect();
-    assert_eq!(undocumented, [""; 0], "docs/operations.md lists every metric");
+    let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/monitoring.md")).unwrap();
+    let undocumented: Vec<&String> = families.keys().filter(|name| !page.contains(&format!("`{name}`"))).collect();
+    assert_eq!(undocumented, [""; 0], "docs/monitoring.md lists every metric");
     let alert = |line: &str| line.trim().strip_prefix("- alert: ").map(str::to_owned);
-    let silent = alerts.lines().filter_map(alert).filter(|name| !operations.contains(&format!("`{name}`")));
-    assert_eq!(silent.collect::<Vec<_>>(), [""; 0], "docs/operations.md says what to do about each alert");
+    let silent = alerts.lines().filter_map(alert).filter(|name| !page.contains(&format!("`{name}`")));
+    assert_eq!(silent.collect::<Vec<_>>(), [""; 0], "docs/monitoring.md says what to do about each alert");
 }
 
 #[test]

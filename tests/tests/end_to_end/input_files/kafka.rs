@@ -142,7 +142,7 @@ async fn variables_of_clients_and_kubernetes_are_left_alone() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_compose_file_of_the_documentation_starts_a_broker() -> Result<()> {
-    let page = include_str!("../../../../docs/moving.md");
+    let page = include_str!("../../../../docs/kafka.md");
     let compose = page.split("```yaml").nth(1).and_then(|rest| rest.split("```").next()).context("no compose file")?;
     let lines = compose.lines().filter_map(|line| line.split(" #").next()?.trim().split_once(": "));
     let data = tempfile::tempdir()?;

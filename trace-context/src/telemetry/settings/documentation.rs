@@ -35,7 +35,16 @@ fn documented() -> BTreeSet<String> {
     let section = page.split("\n## Variables\n").nth(1).and_then(|rest| rest.split("\n## ").next()).unwrap_or_default();
     let first_cells = section.lines().filter_map(|line| line.strip_prefix("| ")?.split(" | ").next());
     let names = first_cells.flat_map(|cell| cell.split(", ")).map(|name| name.trim_matches('`').to_owned());
-    names.filter(|name| name.starts_with("OTEL_")).collect()
+    names.filter(|name| name.starts_with("OTEL_")).flat_map(with_signal_forms).collect()
+}
+
+/// A variable and its per-signal forms, which the page describes once for all exporter variables.
+fn with_signal_forms(name: String) -> Vec<String> {
+    const EXPORTER: &str = "OTEL_EXPORTER_OTLP_";
+    match name.strip_prefix(EXPORTER).filter(|option| !option.starts_with("METRICS_")) {
+        Some(option) => ["", "TRACES_", "METRICS_", "LOGS_"].map(|signal| format!("{EXPORTER}{signal}{option}")).into(),
+        None => vec![name],
+    }
 }
 
 #[test]
