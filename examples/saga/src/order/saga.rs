@@ -141,6 +141,7 @@ impl Saga {
             Input::Tick if self.is_parked || now < self.due => return None,
             Input::Tick => moved.push(limits, now),
             Input::Resume => {
+                // `shop reconcile` finds resumed sagas by this text, and by the one that earlier releases stored.
                 moved.note(None, "resumed on request");
                 moved.progressed(limits, now);
                 moved.ask_again();

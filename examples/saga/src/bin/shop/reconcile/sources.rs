@@ -106,7 +106,8 @@ impl Sources {
         let mut records: BTreeMap<Uuid, Records> = BTreeMap::new();
         let order = "SELECT id, customer, sku, quantity, amount_cents, orders.state, sagas.state AS saga,
                             coalesce(is_parked, false) AS is_parked,
-                            EXISTS (SELECT FROM saga_log WHERE order_id = id AND detail = 'told to try on') AS resumed
+                            EXISTS (SELECT FROM saga_log WHERE order_id = id
+                                    AND detail IN ('resumed on request', 'told to try on')) AS resumed
                      FROM orders LEFT JOIN sagas ON sagas.order_id = id WHERE id >= $1 AND id < $2";
         for row in rows_of_hour(&self.order, order, hour).await? {
             records.entry(row.try_get("id")?).or_default().order = Some(Order {
