@@ -229,7 +229,9 @@ async fn ready(
     let text = std::fs::read_to_string(log)?;
     ensure!(ended?.is_none(), "it ended");
     let broker = text.lines().find(|line| line.parse::<std::net::SocketAddr>().is_ok());
-    let console = text.split_once("console on http://").map(|(_, rest)| rest);
+    // `pillion dev` prints the address instead of logging it.
+    let console =
+        ["console on http://", "Console     http://"].iter().find_map(|label| Some(text.split_once(label)?.1));
     let console = console.map(|rest| rest.split(|one: char| !(one.is_ascii_digit() || ".:".contains(one))).next());
     // Of a line that is still being written, nobody answers at what is there.
     let Some(Some(console)) = console else { return Ok(None) };
