@@ -58,7 +58,6 @@ const ORDERS: &[Order] = &[
             "progress",
             "catalog",
             "postgres",
-            "causes",
         ],
     },
     Order {
