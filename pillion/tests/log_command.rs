@@ -133,7 +133,7 @@ fn verify_says_sound_with_0_and_what_is_wrong_with_1() {
     assert_eq!(lines.last().unwrap()["sound"], false);
 
     let words = log(&["verify"], file.parent().unwrap());
-    assert!(text(&words.stdout).contains("DAMAGE: ") && text(&words.stdout).contains("  fix: set "), "{words:?}");
+    assert!(text(&words.stdout).contains("DAMAGE: ") && text(&words.stdout).contains("  fix: move "), "{words:?}");
     let dumped = log(&["dump", "--records"], &file);
     assert_eq!(dumped.status.code(), Some(1));
     assert!(text(&dumped.stdout).contains(" INVALID\n"), "{}", text(&dumped.stdout));

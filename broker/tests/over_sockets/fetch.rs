@@ -79,7 +79,8 @@ fn a_response_that_is_read_from_the_disk_keeps_to_max_bytes() {
     let mut request = of_partitions(3);
     for (max_bytes, expected) in [(1, [1, 0, 0]), (3 * one.len(), [2, 1, 0])] {
         request.max_bytes = max_bytes as i32;
-        assert_eq!(sizes(&client.call(&request, 12)), expected.map(|batches| batches * one.len()));
+        // On a new connection, because a connection's next fetch begins with the partition that got nothing.
+        assert_eq!(sizes(&broker.client().call(&request, 12)), expected.map(|batches| batches * one.len()));
     }
 }
 

@@ -23,17 +23,16 @@ async fn a_primary_and_its_standby_switch_roles_behind_pgbouncer() -> Result<()>
             .await?;
         let mut standby = primary.standby("replica", &[]).await?;
         let pooler = PgBouncer::start(&primary).await?;
-        let (app, connection) = tokio_postgres::connect(&pooler.url().replace("postgres@", "app@"), NoTls).await?;
-        tokio::spawn(connection);
+        let mut app = connect_through(&pooler).await?;
         assert!(value(&app, "SHOW server_version").await?.starts_with(&format!("{major}.")));
         for _ in 0..2 {
             app.batch_execute("INSERT INTO t DEFAULT VALUES").await?;
-            // PgBouncer refuses transactions for a moment after a failed login, so it must not see the server down.
             pooler.redirect_to(&standby).await?;
             primary.stop().await?;
             standby.promote().await?;
             primary.follow(&standby, "replica", &[]).await?;
             std::mem::swap(&mut primary, &mut standby);
+            app = connect_through(&pooler).await?;
             assert_eq!(value(&app, "SHOW port").await?, primary.port().to_string());
         }
         primary.stop_immediately().await?;
@@ -47,6 +46,23 @@ async fn a_primary_and_its_standby_switch_roles_behind_pgbouncer() -> Result<()>
         }
     }
     Ok(())
+}
+
+/// A working connection. After a failed login to a server, PgBouncer closes its clients for a moment.
+async fn connect_through(pooler: &PgBouncer) -> Result<tokio_postgres::Client> {
+    let attempt = async || {
+        let (client, connection) = tokio_postgres::connect(&pooler.url().replace("postgres@", "app@"), NoTls).await?;
+        tokio::spawn(connection);
+        client.batch_execute("SELECT 1").await?;
+        Ok(client)
+    };
+    for _ in 0..200 {
+        if let connected @ Ok(_) = attempt().await {
+            return connected;
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+    }
+    attempt().await
 }
 
 #[tokio::test]
