@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::time::Duration;
 
-use pillion_client::{AdminError, Client as KafkaClient, ErrorCode};
+use pillion_client::{AdminError, Client as KafkaClient, ErrorCode, Offset};
 
 use super::{KafkaCluster, progress_topic};
 use crate::causes;
@@ -12,6 +12,9 @@ use crate::progress::{Progress, SourceName};
 
 /// Longest wait for the cluster.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Longest wait for an exact count of the dead letters.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What the cluster knows.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -89,13 +92,24 @@ async fn progress_of(
     progress.map_err(|error| causes::text(error.source().unwrap_or(&error)))
 }
 
-/// The committed records of a topic. Beyond the first 64 MiB, each offset is counted as a record.
+/// The committed records of a topic. Beyond the first 64 MiB, each offset is counted as a record, and so is every offset
+/// if the topic may not be read or reading it takes too long.
 async fn count(client: &KafkaClient, topic: &str) -> Result<u64, AdminError> {
-    client.admin().describe_topics(&[topic.to_owned()]).await?;
+    let admin = client.admin();
+    admin.describe_topics(&[topic.to_owned()]).await?;
     // A count takes up to 2 MiB, and concurrent console requests must not multiply that.
     static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-    let _counting = ONE_AT_A_TIME.lock().await;
-    Ok(client.record_counter(1 << 20).with_fetches_max(256).count_topic(topic).await?.records)
+    let counting = async {
+        let _turn = ONE_AT_A_TIME.lock().await;
+        client.record_counter(1 << 20).with_fetches_max(256).count_topic(topic).await
+    };
+    if let Ok(Ok(count)) = tokio::time::timeout(COUNT_TIMEOUT, counting).await {
+        return Ok(count.records);
+    }
+    let (starts, ends) =
+        (admin.list_offsets(topic, Offset::Earliest).await?, admin.list_offsets(topic, Offset::Latest).await?);
+    let offsets = starts.iter().zip(&ends).map(|(start, end)| end.offset.unwrap_or(0) - start.offset.unwrap_or(0));
+    Ok(offsets.sum::<i64>().max(0).unsigned_abs())
 }
 
 fn is_missing(error: &AdminError) -> bool {
