@@ -2,7 +2,7 @@
 
 use super::Setup;
 use crate::catalog::Catalog;
-use crate::config::ConnectorConfig;
+use crate::config::{ConnectorConfig, SnapshotMode};
 use crate::postgres::quoting::identifier;
 use crate::postgres::{Client, Control, ControlError, TableName};
 use crate::preflight::{CheckFailure, server, slot_state};
@@ -27,7 +27,10 @@ pub async fn inspect(config: &ConnectorConfig, setup: &Setup) -> Result<SetupIns
     let mut inspector = Inspector::new(client).await?;
     if !setup.is_polled {
         let mut failures = server::check(&control).await?;
-        server::capacity(client, config, &mut failures).await?;
+        // Setting up takes no snapshot, and so needs no temporary slot for one.
+        let mut without_snapshot = config.clone();
+        without_snapshot.source_options.snapshot = SnapshotMode::Never;
+        server::capacity(client, &without_snapshot, &mut failures).await?;
         // Setting up needs no replication connection.
         failures.retain(|failure| !matches!(failure, CheckFailure::NoFreeSender { .. }));
         inspector.found.problems.extend(failures.iter().map(ToString::to_string));
