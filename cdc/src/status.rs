@@ -1,7 +1,7 @@
 //! How a running connector is doing, for a status page, metrics and the demo.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
@@ -112,6 +112,7 @@ struct Shared {
     failures: AtomicU64,
     condition: Mutex<(State, Option<String>)>,
     pause: Mutex<Option<Pause>>,
+    is_slot_lost: AtomicBool,
     suspended_since_ms: watch::Sender<Option<i64>>,
 }
 
@@ -177,6 +178,15 @@ impl Status {
     /// The time of the [`suspend`](Self::suspend) request that is in effect, in milliseconds since the Unix epoch.
     pub fn suspended_since_ms(&self) -> Option<i64> {
         *self.shared.suspended_since_ms.borrow()
+    }
+
+    /// Whether the last check of a paused or suspended connector found its slot missing or invalidated.
+    pub fn is_slot_lost(&self) -> bool {
+        self.shared.is_slot_lost.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_slot_lost(&self, is_lost: bool) {
+        self.shared.is_slot_lost.store(is_lost, Ordering::Relaxed);
     }
 
     /// Waits until a suspension is in effect, or until none is.

@@ -114,10 +114,11 @@ fn sentence(reason: Unready) -> String {
 fn of_connector(connector: &WatchedConnector, part: Option<Part>, allow: Option<Allow>) -> Option<Reason> {
     let seen = connector.status.snapshot();
     let name = format!("connector {}", connector.name);
-    // A service that started before the slot exists would write events that are never published.
-    let keeps_events = seen.confirmed_lsn > Lsn::ZERO || connector.config.source_options.mode == SourceMode::Polling;
+    // A service that runs without the slot would write events that are never published.
+    let has_slot = seen.confirmed_lsn > Lsn::ZERO && !connector.status.is_slot_lost();
+    let keeps_events = has_slot || connector.config.source_options.mode == SourceMode::Polling;
     if connector.status.suspended_since_ms().is_some() {
-        let reason = "it was paused before its slot was found; resume it in the console".to_owned();
+        let reason = "it is paused and has no usable replication slot; resume it in the console".to_owned();
         return (!keeps_events).then_some(Reason { part: name, reason });
     }
     if let Some(pause) = connector.status.pause() {

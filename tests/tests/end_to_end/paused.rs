@@ -135,6 +135,8 @@ async fn a_retry_neither_recreates_a_dropped_slot_nor_adopts_a_new_one() -> Resu
     wait_for("the slot to be free", || async { Ok(client.batch_execute(drop_slot).await.ok()) }).await?;
     pillion.until_metric("failures_total", "default", pillion.metric("failures_total", "default").await? + 1).await?;
     assert!(client.query("SELECT FROM pg_replication_slots", &[]).await?.is_empty(), "{}", pillion.program.log());
+    let is_unready = || async { Ok((!pillion.is_ready("?part=outbox&allow=paused").await?).then_some(())) };
+    wait_for("services to be stopped, because nothing retains their rows", is_unready).await?;
 
     init(&postgres).await?;
     let is_refused = || async { Ok(get(&pillion.console, "/readyz").await?.contains("--adopt-slot").then_some(())) };

@@ -136,7 +136,9 @@ pub(super) async fn refresh_slot_status(config: &ConnectorConfig) {
         let control = Control::connect(&config.postgres).await?;
         Ok::<_, ControlError>((control.server_lsn().await?, slot_state(&control, &config.slot).await?))
     };
-    let Ok(Ok((server, Some(slot)))) = timeout(SLOT_QUERY_TIMEOUT, query).await else { return };
+    let Ok(Ok((server, slot))) = timeout(SLOT_QUERY_TIMEOUT, query).await else { return };
+    config.status.set_slot_lost(slot.as_ref().is_none_or(|slot| slot.wal_status.as_deref() == Some("lost")));
+    let Some(slot) = slot else { return };
     config.status.set_confirmed(slot.confirmed_flush);
     config.status.set_server_lsn(server);
     config.status.set_retained(slot.restart.map_or(0, |restart| server.bytes_since(restart)));
