@@ -51,7 +51,15 @@ impl ConnectorsFlags {
         print_warnings(&layers)?;
         let configuration = Configuration::read(layers, parts)?;
         let plain = self.source.connector.clone().unwrap_or_else(|| "default".to_owned());
-        let chosen = listed(configuration, plain);
+        let mut chosen = listed(configuration, plain);
+        if let Some(profile) = &profile {
+            // A connector's own section overrides flags, and no configured credential may reach the profile's cluster.
+            let servers = config::bootstrap_servers(self.bootstrap.as_deref().unwrap_or(profile.bootstrap()));
+            for Chosen { config, .. } in &mut chosen {
+                config.bootstrap_servers = servers.split(',').map(str::to_owned).collect();
+                config.security = profile.security()?;
+            }
+        }
         if chosen.is_empty() {
             bail!("the configuration has no connector; name a database with --postgres URL");
         }

@@ -44,6 +44,11 @@ async fn a_command_uses_the_flag_then_the_named_profile_then_the_variable_then_t
     }
     let (_, checks) = run(&home, &[], &format!("doctor --profile named --postgres postgresql://u@{other}/d")).await?;
     assert!(checks.contains(&named), "{checks}");
+    let own = format!(
+        "--set connector.a.postgres.url=postgresql://u@{other}/d --set connector.a.bootstrap.servers={current}"
+    );
+    let (_, checks) = run(&home, &[], &format!("doctor --profile named {own}")).await?;
+    assert!(checks.contains(&named) && !checks.contains(&current), "{checks}");
     assert_eq!(run(&home, &[], "profile delete current").await?.0, 0);
     let (code, error) = run(&home, &[], "topic list --profile current").await?;
     assert!(code == 1 && error.contains("profile current does not exist"), "{error}");
