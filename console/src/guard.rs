@@ -59,14 +59,16 @@ impl Guard {
     }
 
     /// Whether a request is let through; else the status and what to do about it.
-    fn check(&self, method: &Method, headers: &HeaderMap) -> Result<(), (StatusCode, &'static str)> {
+    fn check(&self, method: &Method, path: &str, headers: &HeaderMap) -> Result<(), (StatusCode, &'static str)> {
         let text = |name: &HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
         let host = text(&HOST).unwrap_or_default();
-        if !self.hosts.allows(host) {
+        let is_read = method == Method::GET || method == Method::HEAD;
+        let is_administration = !is_read && !matches!(path, "/api/messages" | "/api/dead-letters/replay");
+        if !self.hosts.allows(host) || is_administration && !self.hosts.allows_administration(host) {
             let refusal = "this host name is not allowed; use localhost, or add the name to ui.allowed.hosts\n";
             return Err((StatusCode::FORBIDDEN, refusal));
         }
-        if method == Method::GET || method == Method::HEAD {
+        if is_read {
             return Ok(());
         }
         if !self.allow_writes {
@@ -119,7 +121,7 @@ impl Guard {
 
 /// Lets a request through, or answers it.
 pub(crate) async fn guard(State(guard): State<Guard>, request: Request, next: Next) -> Response {
-    let mut response = match guard.check(request.method(), request.headers()) {
+    let mut response = match guard.check(request.method(), request.uri().path(), request.headers()) {
         Err(refusal) => refusal.into_response(),
         // They cost nothing, and whoever probes restarts a process that does not answer.
         Ok(()) if matches!(request.uri().path(), "/healthz" | "/readyz") => next.run(request).await,

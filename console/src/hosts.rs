@@ -14,12 +14,14 @@ pub(crate) enum AllowedHosts {
     Listed(Vec<String>),
     /// Everything.
     Any,
+    /// The default beyond loopback: everything, but see [`AllowedHosts::allows_administration`].
+    Unset,
 }
 
 impl AllowedHosts {
     /// The rule without `ui.allowed.hosts`.
     pub(crate) fn default_for(address: SocketAddr) -> Self {
-        if address.ip().is_loopback() { Self::Loopback } else { Self::Any }
+        if address.ip().is_loopback() { Self::Loopback } else { Self::Unset }
     }
 
     /// Parses the value of `ui.allowed.hosts`.
@@ -42,8 +44,13 @@ impl AllowedHosts {
         match self {
             Self::Loopback => ["localhost", "127.0.0.1", "[::1]"].contains(&name.as_str()),
             Self::Listed(names) => name == "localhost" || is_ip(&name) || names.iter().any(matches),
-            Self::Any => true,
+            Self::Any | Self::Unset => true,
         }
+    }
+
+    /// Whether a `Host` header is accepted for requests that can destroy data. A name must be listed for those.
+    pub(crate) fn allows_administration(&self, host: &str) -> bool {
+        if *self == Self::Unset { Self::Listed(Vec::new()).allows(host) } else { self.allows(host) }
     }
 }
 

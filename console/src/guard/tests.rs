@@ -6,7 +6,7 @@ fn with(hosts: AllowedHosts, allow_writes: bool) -> Guard {
 
 fn check(guard: &Guard, method: Method, headers: &[(&'static str, &'static str)]) -> u16 {
     let headers = headers.iter().map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value)));
-    guard.check(&method, &headers.collect()).map_or_else(|(status, _)| status.as_u16(), |()| 200)
+    guard.check(&method, "/api/topic/delete", &headers.collect()).map_or_else(|(status, _)| status.as_u16(), |()| 200)
 }
 
 #[test]
@@ -65,4 +65,13 @@ fn a_list_allows_its_names_localhost_and_ip_addresses() {
 fn without_a_list_only_a_loopback_listener_checks_names() {
     let default_for = |address: &str| AllowedHosts::default_for(address.parse().unwrap());
     assert_eq!((default_for("127.0.0.1:1"), default_for("0.0.0.0:1")), (AllowedHosts::Loopback, AllowedHosts::Any));
+}
+
+#[test]
+fn an_unlisted_name_cannot_administer_a_console_that_listens_on_all_addresses() {
+    let guard = with(AllowedHosts::default_for(([0, 0, 0, 0], 9180).into()), true);
+    for (host, status) in [("rebound.example:9180", 403), ("localhost:9180", 200), ("10.0.0.1:9180", 200)] {
+        assert_eq!(check(&guard, Method::GET, &[("host", host)]), 200, "{host}");
+        assert_eq!(check(&guard, Method::POST, &[("host", host), ("x-pillion-console", "1")]), status, "{host}");
+    }
 }
