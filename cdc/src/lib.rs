@@ -32,8 +32,6 @@ mod setup;
 mod source;
 mod status;
 
-use pillion_trace_context::causes;
-
 pub use config::{
     ConfigError, ConnectorConfig, Delivery, KafkaOptions, OnError, OnFailure, OnPartitionsChanged, SnapshotMode,
     SourceMode, SourceOptions, TopicCreation, TopicCreationError, TopicSettings,

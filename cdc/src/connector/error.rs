@@ -41,7 +41,7 @@ pub enum ConnectorError {
     /// published and confirmed.
     #[error(
         "{position} cannot be published: {}. Change the setting that rejects the row, or set on.error=dead-letter to move such rows to the dead-letter topic, or on.error=skip to drop them. Editing or deleting the row does not help, because the stream reads it as it was inserted",
-        crate::causes::text(.reason.as_ref())
+        pillion_trace_context::causes::text(.reason.as_ref())
     )]
     Row {
         /// Which.
@@ -87,7 +87,8 @@ fn at(position: Option<&RowPosition>) -> String {
 }
 
 fn list<E: Error>(errors: &[E]) -> String {
-    let lines: Vec<String> = errors.iter().map(|error| format!("\n  - {}", crate::causes::text(error))).collect();
+    let lines: Vec<String> =
+        errors.iter().map(|error| format!("\n  - {}", pillion_trace_context::causes::text(error))).collect();
     lines.concat()
 }
 

@@ -10,11 +10,11 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use opentelemetry::KeyValue;
 use opentelemetry::trace::{Span as _, SpanBuilder, SpanKind, Status};
 use opentelemetry_sdk::trace::Span;
+use pillion_trace_context::causes;
 use pillion_trace_context::conventions::{self, operation_type};
 use pillion_trace_context::telemetry::{self, RecordTracer, RecordTracerProvider};
 
 use super::row::RowPosition;
-use crate::causes;
 use crate::publish::{Delivered, PublishError};
 use crate::router::OutboxEvent;
 

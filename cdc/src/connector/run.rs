@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use pillion_trace_context::causes;
 use tokio_util::sync::CancellationToken;
 
 use super::error::{ConnectorError, Ended};
@@ -11,7 +12,6 @@ use super::relay::Relay;
 use super::start;
 use super::stream::{Beginning, Stream, Via};
 use super::waiting::Waiting;
-use crate::causes;
 use crate::config::{ConnectorConfig, Delivery, OnError, SnapshotMode};
 use crate::postgres::{Lsn, ServerIdentity, pace};
 use crate::progress::{Progress, SourceName, StartError};

@@ -202,7 +202,7 @@ async fn a_poison_row_stops_the_connector_with_position_and_reason() {
     let running = start(vec![Ok(steps)], &[], |_| {});
     let (record, cluster) = (Arc::clone(&running.record), running.cluster.clone());
     let error = running.task.await.unwrap().unwrap_err();
-    let text = crate::causes::text(&error);
+    let text = pillion_trace_context::causes::text(&error);
     for part in ["row 2 of the transaction at 0/14 in public.outbox (id c)", "on.error=skip", "not a topic/"] {
         assert!(text.contains(part), "{part} in {text}");
     }
@@ -291,7 +291,7 @@ async fn emitted_messages_count_as_rows_when_they_belong_to_a_transaction() {
 
     let running = start(vec![Ok(vec![emitted(false, "outbox", "a")])], &[], |_| {});
     let error = running.task.await.unwrap().unwrap_err();
-    assert!(crate::causes::text(&error).contains("pass true"), "{error}");
+    assert!(pillion_trace_context::causes::text(&error).contains("pass true"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -55,7 +55,7 @@ pub(crate) async fn enable_failover(url: &PostgresUrl, slot: &str) -> Result<(),
     };
     let reason = match tokio::time::timeout(ALTER_TIMEOUT, alter).await {
         Ok(Ok(_)) => return Ok(()),
-        Ok(Err(error)) => crate::causes::text(&error),
+        Ok(Err(error)) => pillion_trace_context::causes::text(&error),
         Err(elapsed) => elapsed.to_string(),
     };
     tracing::warn!(slot, reason, "failover could not be enabled for the replication slot");

@@ -16,10 +16,10 @@ mod tests;
 use std::future::Future;
 
 use futures_util::FutureExt;
+use pillion_trace_context::causes;
 use thiserror::Error;
 
 use crate::catalog::{Candidate, Membership};
-use crate::causes;
 use crate::postgres::pgoutput::DecodeError;
 use crate::postgres::walsender::WalsenderError;
 use crate::postgres::{ControlError, Lsn, ServerIdentity};

@@ -64,7 +64,7 @@ fn a_list_allows_its_names_localhost_and_ip_addresses() {
 #[test]
 fn without_a_list_only_a_loopback_listener_checks_names() {
     let default_for = |address: &str| AllowedHosts::default_for(address.parse().unwrap());
-    assert_eq!((default_for("127.0.0.1:1"), default_for("0.0.0.0:1")), (AllowedHosts::Loopback, AllowedHosts::Any));
+    assert_eq!((default_for("127.0.0.1:1"), default_for("0.0.0.0:1")), (AllowedHosts::Loopback, AllowedHosts::Unset));
 }
 
 #[test]

@@ -25,9 +25,9 @@ mod topics;
 use std::time::Duration;
 
 use pillion_client::Client as KafkaClient;
+use pillion_trace_context::causes;
 use thiserror::Error;
 
-use crate::causes;
 use crate::config::ConnectorConfig;
 use crate::postgres::{Control, ControlError};
 use crate::publish::KafkaCluster;

@@ -7,11 +7,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
+use pillion_trace_context::causes;
+
 use super::entries::{Id, Place};
 use super::report::Audit;
 use super::rows::{self, PLACE_COLUMNS};
 use super::{AuditError, Context};
-use crate::causes;
 use crate::config::{ConnectorConfig, Delivery};
 use crate::postgres::quoting::literal;
 use crate::postgres::{Control, NO_TRANSACTION_TIMEOUT, ask};

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use pillion_client::{Client, ErrorCode, NewTopic, TransactionalConfig};
+use pillion_trace_context::causes;
 
 use super::{Finding, Reporter, Verdict};
-use crate::causes;
 use crate::config::{ConnectorConfig, Delivery};
 use crate::preflight::Check;
 use crate::progress::{SourceName, system_id_of};

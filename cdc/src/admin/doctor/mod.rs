@@ -9,10 +9,10 @@ use std::fmt;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use pillion_trace_context::causes;
 use tokio::sync::Notify;
 
 use crate::catalog::{Catalog, Source};
-use crate::causes;
 use crate::config::{ConnectorConfig, Delivery, SourceMode};
 use crate::postgres::server::connect;
 use crate::postgres::{Client, Control, ControlError};

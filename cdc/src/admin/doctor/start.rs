@@ -1,8 +1,9 @@
 //! A dry run of the connector's start, which neither takes the slot nor fences a running connector.
 
+use pillion_trace_context::causes;
+
 use super::{Finding, Verdict};
 use crate::admin::holder::reader;
-use crate::causes;
 use crate::config::{ConnectorConfig, SnapshotMode, SourceMode};
 use crate::connector::start::{choices, start_lsn, start_position};
 use crate::postgres::quoting::{identifier, literal};

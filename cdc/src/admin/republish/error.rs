@@ -1,9 +1,9 @@
 //! Why rows are not published again, and where to go on.
 
+use pillion_trace_context::causes;
 use thiserror::Error;
 
 use crate::admin::row_time::NoRowTime;
-use crate::causes;
 use crate::postgres::{ControlError, Lsn};
 use crate::publish::PublishError;
 use crate::router::{LayoutError, TopicRouteError};

@@ -18,7 +18,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use super::holder::reader;
-use crate::causes;
 use crate::config::{ConnectorConfig, Delivery, OnError};
 use crate::postgres::pgoutput::Cell;
 use crate::postgres::{Client, Control, TableName};
@@ -30,6 +29,7 @@ use crate::source::stored::{self, Table, TableReader};
 
 pub use error::RepublishError;
 pub use from::{FromError, RepublishFrom};
+use pillion_trace_context::causes;
 use selection::Selection;
 
 /// Records sent and not yet acknowledged.

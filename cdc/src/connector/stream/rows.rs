@@ -4,6 +4,7 @@ use std::error::Error;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use pillion_trace_context::causes;
 use tokio::time::Instant;
 
 use super::Via;
@@ -11,7 +12,6 @@ use super::reader::{OpenTransaction, Reader};
 use super::tables::{Table, TableState, Tables, shared_prefix, unknown_table};
 use super::writer::Writer;
 use crate::catalog::Membership;
-use crate::causes;
 use crate::config::OnError;
 use crate::connector::error::{ConnectorError, Ended};
 use crate::connector::row::RowPosition;

@@ -9,6 +9,7 @@ use std::error::Error;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use pillion_trace_context::causes;
 use tokio::time::Instant;
 
 use super::Via;
@@ -17,7 +18,6 @@ use super::liveness::Liveness;
 use super::reader::OpenTransaction;
 use super::sent::Sending;
 use super::unit::Unit;
-use crate::causes;
 use crate::config::{Delivery, OnError};
 use crate::connector::error::{ConnectorError, Ended};
 use crate::connector::refusals::{Refusal, Refusals};

@@ -235,7 +235,7 @@ async fn a_record_the_broker_refuses_stops_the_connector_behind_the_rows_before_
     let running = exactly_once(thrice(), &B_IS_REFUSED_TWICE, &[], OnError::Stop);
     let cluster = running.cluster.clone();
     let error = running.task.await.unwrap().unwrap_err();
-    assert!(crate::causes::text(&error).contains("too large"), "{error}");
+    assert!(pillion_trace_context::causes::text(&error).contains("too large"), "{error}");
     assert_eq!(cluster.stored.lock().len(), 1);
 }
 

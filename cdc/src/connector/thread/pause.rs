@@ -10,10 +10,10 @@
 
 use std::time::Duration;
 
+use pillion_trace_context::causes;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::causes;
 use crate::config::{ConnectorConfig, SourceMode};
 use crate::connector::error::ConnectorError;
 use crate::postgres::{Control, ControlError, Lsn};

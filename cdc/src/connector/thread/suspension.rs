@@ -6,10 +6,10 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use pillion_trace_context::causes;
 use tokio_util::sync::CancellationToken;
 
 use super::pause::{refresh_slot_status, revoke_used_permissions};
-use crate::causes;
 use crate::config::ConnectorConfig;
 use crate::connector::error::ConnectorError;
 use crate::status::State;

@@ -3,6 +3,7 @@
 mod selection;
 
 use futures_util::future::BoxFuture;
+use pillion_trace_context::causes;
 use thiserror::Error;
 use tokio::task::JoinHandle;
 use tokio_postgres::error::{DbError, SqlState};
@@ -15,7 +16,6 @@ use super::refusal;
 use super::sql::Client;
 use super::tls::{self, TlsMode};
 use super::url::{PostgresUrl, ServerState};
-use crate::causes;
 
 /// A server older than this lacks pgoutput's `messages` option.
 const SERVER_VERSION_MIN: i32 = 140_000;

@@ -9,12 +9,12 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use parking_lot::Mutex;
+use pillion_trace_context::causes;
 use tokio::io::AsyncWrite;
 use tokio::time::timeout;
 use tokio_postgres::NoTls;
 
 use super::{Control, ControlError};
-use crate::causes;
 use crate::postgres::url::PostgresUrl;
 
 /// The reason why a host or one of its addresses is not used.

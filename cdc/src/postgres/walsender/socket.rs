@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use pillion_trace_context::causes;
 use rustix::net::sockopt;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -9,7 +10,6 @@ use tokio::net::{TcpStream, UnixStream};
 use tokio_rustls::TlsConnector;
 
 use super::WalsenderError;
-use crate::causes;
 use crate::postgres::tls::{TlsMode, end_point, explain, no_tls};
 use crate::postgres::url::{KEEPALIVE_IDLE, PostgresUrl};
 

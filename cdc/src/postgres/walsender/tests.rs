@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use pillion_trace_context::causes;
 use tokio::io::{AsyncReadExt, duplex};
 
 use super::authentication::{CLEAR_TEXT, MD5, OK, SASL};
 use super::*;
-use crate::causes;
 use crate::postgres::pgoutput::{Cell, Message};
 use crate::postgres::tls::ChannelBinding::{self, Disable, Prefer, Require};
 

@@ -4,9 +4,9 @@ use std::error::Error;
 use std::time::Duration;
 
 use pillion_client::{AdminError, Client as KafkaClient, ErrorCode, Offset};
+use pillion_trace_context::causes;
 
 use super::{KafkaCluster, progress_topic};
-use crate::causes;
 use crate::config::ConnectorConfig;
 use crate::progress::{Progress, SourceName};
 

@@ -10,13 +10,13 @@ use parking_lot::Mutex;
 use pillion_client::{
     Client, DeliveryHandle, Header, ProducerRecord, Transaction, TransactionOutcome, TransactionalProducer, Watch,
 };
+use pillion_trace_context::causes;
 
 use super::KafkaCluster;
 use super::commit_limit::{CommitLimit, CommitTimer};
 use super::errors::{of_produce, of_transaction};
 use super::progress_topic::{self, Stored};
 use super::topics::Topics;
-use crate::causes;
 use crate::progress::{self, Progress, SourceName};
 use crate::publish::{Asked, PublishError};
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use pillion_trace_context::causes;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::window::Origin;
-use crate::causes;
 use crate::config::{ConnectorConfig, SourceMode};
 use crate::postgres::quoting::literal;
 use crate::postgres::{Client, Control, ControlError, Lsn, NO_TRANSACTION_TIMEOUT, ServerIdentity, SlotPosition, ask};

@@ -11,13 +11,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use pillion_trace_context::causes;
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::LOG_TARGET;
 use crate::catalog::{Candidate, Membership, Tracker};
-use crate::causes;
 use crate::config::ConnectorConfig;
 use crate::postgres::quoting::literal;
 use crate::postgres::walsender::StreamControl;
