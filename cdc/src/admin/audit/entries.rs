@@ -77,6 +77,8 @@ pub(super) struct TopicNames {
 
 impl Id {
     pub(super) fn new(id: &[u8]) -> Id {
+        let unwrapped = unwrap_json(id);
+        let id = unwrapped.as_ref().map_or(id, String::as_bytes);
         let mut bytes = [0; ID_BYTES + 1];
         if id.len() <= ID_BYTES {
             bytes[..id.len()].copy_from_slice(id);
@@ -206,5 +208,17 @@ impl Entry for Record {
 
     fn decode(bytes: &mut &[u8]) -> Record {
         Record { key: Key::decode(bytes), committed_by: get_time(bytes), partition: bytes.get_i32() }
+    }
+}
+
+/// The id in a header that Debezium's JSON converter wrote: a JSON string, with or without a schema around it. Without
+/// this, its events would count as missing after a migration, and a repair would publish them again.
+fn unwrap_json(header: &[u8]) -> Option<String> {
+    header.first().filter(|first| matches!(first, b'"' | b'{'))?;
+    let value: serde_json::Value = serde_json::from_slice(header).ok()?;
+    match value.get("schema").and_then(|_| value.get("payload")).unwrap_or(&value) {
+        serde_json::Value::String(id) => Some(id.clone()),
+        serde_json::Value::Number(id) => Some(id.to_string()),
+        _ => None,
     }
 }

@@ -102,3 +102,13 @@ fn an_expired_dead_letter_explains_only_a_record_that_a_topic_may_refuse() {
     let verdict = evidence.verdict(&place(200, 2), TOPIC, Flags::REFUSABLE);
     assert_eq!(verdict, Verdict::Unverifiable(Unverifiable::Retention));
 }
+
+#[test]
+fn an_id_that_debezium_wrote_as_json_is_the_rows_id() {
+    for header in [r#""42""#, r#"{"schema":{"type":"string"},"payload":"42"}"#, r#"{"schema":null,"payload":42}"#] {
+        assert_eq!(Id::new(header.as_bytes()), Id::new(b"42"), "{header}");
+    }
+    for other in [r#""42"#, r#"{"payload":"42"}"#] {
+        assert_ne!(Id::new(other.as_bytes()), Id::new(b"42"), "{other}");
+    }
+}
