@@ -111,7 +111,7 @@ pub(crate) async fn run(scenario: &Scenario, options: &DemoOptions) -> Result<()
         } => shown,
     };
     if stop.is_cancelled() {
-        println!("\nStopping the demo.");
+        println!("\nStopping the demo. Waiting for its services, the connectors and PostgreSQL.");
     }
     // Stopping removes the temporary logs, so quote them first.
     let outcome = outcome.map_err(|error| started.explain(&error, options.fault));

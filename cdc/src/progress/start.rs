@@ -22,7 +22,7 @@ pub(crate) struct Choices {
 pub enum StartError {
     /// Nothing says what was published before the slot's position.
     #[error(
-        "slot {slot} is at {confirmed}, but topic {topic} has no progress record. The broker's data directory may be new or empty, the topic may have been deleted, or another connector may have used the slot. Start once with --adopt-slot (adopt.slot=true) to publish the rows committed after {confirmed}; earlier rows count as published. With snapshot=initial, drop an unused slot instead, because the slot is created together with the snapshot"
+        "slot {slot} is at {confirmed}, but topic {topic} has no progress record. If the broker's data directory is new or empty, or the topic was deleted, see docs/operations.md#recover-a-lost-volume. If Debezium used the slot, see docs/debezium.md#migrate. To publish only the rows committed after {confirmed}, start once with --adopt-slot (adopt.slot=true). With snapshot=initial, drop an unused slot (one that no connector has read), because the slot is created together with the snapshot"
     )]
     NoProgress {
         /// The slot.

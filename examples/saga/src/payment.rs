@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::Result;
 use axum::Router;
 use deadpool_postgres::Transaction;
+use tracing::Instrument;
 
 use crate::database::Database;
 use crate::events::{CHARGE_PAYMENT, ORDER_PLACED, Order, REFUND_PAYMENT, STOCK_RELEASED, STOCK_UNAVAILABLE, Style};
@@ -74,7 +75,7 @@ impl React for Payments {
 impl Payments {
     async fn charge(&self, transaction: &Transaction<'_>, order: &Order) -> Result<()> {
         if !self.delay.is_zero() && !charges::exists(transaction, order).await? {
-            tokio::time::sleep(self.delay).await;
+            tokio::time::sleep(self.delay).instrument(tracing::info_span!("call the bank")).await;
         }
         charges::charge(transaction, order).await
     }

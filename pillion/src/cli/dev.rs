@@ -24,6 +24,8 @@ Examples:
   pillion dev --data-dir ./dev --postgres-port 5433 --otlp-port 4318
   pillion dev --table orders.outbox --table payments.outbox
 
+Without --data-dir, the data is temporary: its default applies only to `broker` and `run`.
+
 An installed PostgreSQL is used if there is one; otherwise it is downloaded once (about 15 MB).
 It listens on 127.0.0.1, and your service can use it. The first line on standard output is the
 broker's address.

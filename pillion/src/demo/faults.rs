@@ -51,7 +51,7 @@ pub(super) async fn show(fault: Fault, stage: &mut Stage, orders: SocketAddr) ->
 
 /// Shows the events until all have come, and each saga's steps.
 async fn run(stage: &mut Stage, orders: SocketAddr, mut checks: Vec<SagaCheck>, end: &str) -> Result<()> {
-    println!("{}", Event::heading());
+    println!("Events (ms: time from the commit in PostgreSQL to this consumer):\n{}", Event::heading());
     show::judge(&mut stage.consumer, &mut checks).await?;
     for check in &checks {
         show_saga(orders, check.order_id(), end).await?;

@@ -39,7 +39,7 @@ pub(super) async fn check(config: &ConnectorConfig, reporter: &Reporter<'_>) -> 
         Err(_) => format!("no response within {} s", TIMEOUT.as_secs()),
     };
     let message = format!(
-        "no broker is reachable at {servers} ({reason}). Check bootstrap.servers, or start a broker with `pillion run`"
+        "no broker is reachable at {servers} ({reason}). Check bootstrap.servers, or start one with `pillion broker` or `pillion run`. Until then, the slot cannot be compared with the stored progress"
     );
     vec![Finding { check: Check::Broker, verdict: Verdict::Failed, message }]
 }

@@ -127,8 +127,8 @@ fn slot_lines(one: &Chosen, health: &Health, slot: &SlotHealth, lines: &mut Vec<
     let lag = slot.lag.map_or("time unknown".to_owned(), duration::text);
     lines.push(row(["lag", &size(slot.lag_bytes), &lag]));
     let limit = match slot.retained_bytes_max {
-        Some(limit) => format!("of {} (max_slot_wal_keep_size), {}", size(limit), slot.wal_status),
-        None => format!("no limit (max_slot_wal_keep_size), {}", slot.wal_status),
+        Some(limit) => format!("of {} (max_slot_wal_keep_size); wal_status is {}", size(limit), slot.wal_status),
+        None => format!("no limit (max_slot_wal_keep_size); wal_status is {}", slot.wal_status),
     };
     lines.push(row(["retained WAL", &slot.retained_bytes.map_or("none".to_owned(), size), &limit]));
 }
