@@ -21,7 +21,8 @@ COPY . .
 # The caches keep the registry and what is compiled from one build to the next; the binaries are copied out of them.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target,sharing=locked \
-    cargo build --profile "$PROFILE" --locked --package pillion --package pillion-saga \
+    if [ "$PROFILE" = demo ]; then export CFLAGS="-O0 -g0"; fi \
+ && cargo build --profile "$PROFILE" --locked --package pillion --package pillion-saga \
  && mkdir -p /image/data && bash deploy/image-root.sh /image/pillion "target/$PROFILE/pillion" \
  && bash deploy/image-root.sh /image/saga "target/$PROFILE/shop"
 

@@ -14,7 +14,8 @@ help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:[^#]*## /\t/' | expand -t 18
 
 demo: ## Build and run the demo; ONCE=1 exits when it is done; FAULT=payment-declined|out-of-stock|db-paused|slow-payment|duplicate-events|poison
-	$(CARGO) build --profile demo --package pillion --package pillion-saga
+	@# librdkafka would be optimised whatever the profile says.
+	CFLAGS="-O0 -g0" $(CARGO) build --profile demo --package pillion --package pillion-saga
 	@$(BUILD)/demo/pillion demo $(if $(filter-out 0 no false,$(ONCE)),--once) $(if $(FAULT),--fault=$(FAULT)) $(DEMO_FLAGS)
 
 build: ## Build the binary: target/release/pillion
