@@ -5,13 +5,13 @@
 #   docker build -t pillion .                      the broker and the connector, one binary
 #   docker build -t pillion-saga --target saga .   the example's services; the argument names one
 #
-# Ports of `pillion`: what its listeners are told, 9092 by custom; 9180 for the web console; 9181 for /metrics, /healthz and
-# /readyz only. The default command is a broker with deploy/image/pillion.toml, which opens both and restricts Host names.
+# Ports of `pillion`: 9092 for Kafka clients, 9180 for the web console, and 9181 for /metrics, /healthz and /readyz only.
+# The default command is a broker with deploy/image/pillion.toml, which opens both HTTP ports and restricts Host names.
 # Give another command `--config=/etc/pillion/pillion.toml` for the same.
-# What a Kafka client is told to connect to is the address after `=`: --listener INTERNAL://0.0.0.0:9092=pillion:9092
-# Volume of `pillion`: /var/lib/pillion, its data directory. Without it the topics end with the container.
-# Both run as user 10001, write nowhere else but to /tmp, and end cleanly on SIGTERM. They hold the programs, the
-# libraries those are linked to and the authorities of the web; no shell.
+# The advertised address follows the `=`: --listener INTERNAL://0.0.0.0:9092=pillion:9092
+# Mount a volume at /var/lib/pillion, the data directory. Without one, the topics are lost with the container.
+# Both images run as user 10001, write only there and to /tmp, and stop cleanly on SIGTERM. They contain the programs,
+# their libraries and CA certificates, but no shell.
 
 FROM rust:1.95-bookworm AS build
 # A Cargo profile. `demo` builds much sooner and runs much slower; docker-compose.yml uses it.
