@@ -50,7 +50,8 @@ async fn rows_of_a_snapshot_come_once_though_the_connector_is_killed_at_every_st
     assert_eq!(client.query_one(slots, &[]).await?.get::<_, i64>(0), 1, "{}", scene.connector.log());
     // The rows take so long that they are committed in parts, of which the first was committed when nobody heard of it.
     let held = scene.broker.proxy.trap(PRODUCE, 3, Fault::Hold);
-    scene.restart_connector()?;
+    // With its default buffer the connector can read all rows before the held request stops it, and then never splits.
+    scene.restart_connector_with(&["max.bytes.in.flight=1048576", "max.row.bytes=65536"])?;
     held.sprung().await;
     tokio::time::sleep(LONGER_THAN_ONE_TRANSACTION).await;
     let trap = scene.broker.proxy.trap(END_TXN, 1, Fault::LoseAnswer);
