@@ -325,7 +325,7 @@ async def check_sagas_are_shown_by_state_and_step_by_step(browser, program, pict
             for key in "01980000-0000-7000-8000-000000000009":
                 await browser.press(key)
             await browser.evaluate("document.querySelector('main form').requestSubmit()")
-            await browser.wait("document.querySelector('.refusal')?.textContent.includes('no order of this id')")
+            await browser.wait("document.querySelector('.refusal')?.textContent.includes('the order does not exist')")
             await shown(browser, pillion.url + "/#/sagas", "stuck")
             service.leave()
             await browser.wait("document.querySelector('.refusal')?.textContent.includes('cannot reach')", "the service being away")
