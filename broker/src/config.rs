@@ -1,5 +1,8 @@
 //! All settings of the broker and its topics, with Kafka's names and defaults where Kafka has them.
 
+pub(crate) mod authentication;
+pub(crate) mod authorization;
+pub(crate) mod consumer_groups;
 mod dynamic;
 mod kept;
 mod limits;
@@ -7,6 +10,7 @@ mod log_config;
 mod log_settings;
 mod memory;
 mod rows;
+pub(crate) mod share_groups;
 #[cfg(test)]
 mod tests;
 pub(crate) mod topic;
@@ -140,6 +144,14 @@ pub struct BrokerConfig {
     pub(crate) partitions_max: Option<usize>,
     /// `delete.topic.enable`.
     pub(crate) delete_topics: bool,
+    /// The listeners' security protocols, with their TLS and SASL settings.
+    pub(crate) authentication: authentication::AuthenticationSettings,
+    /// The authorizer's and the quotas' settings.
+    pub(crate) authorization: authorization::AuthorizationSettings,
+    /// The settings of the consumer group protocol (KIP-848).
+    pub(crate) consumer_groups: consumer_groups::ConsumerGroupSettings,
+    /// The settings of share groups (KIP-932).
+    pub(crate) share_groups: share_groups::ShareGroupSettings,
     /// The keys somebody gave a value to, be it the default.
     pub(crate) given: BTreeSet<&'static str>,
 }
@@ -185,6 +197,10 @@ impl BrokerConfig {
             memory_budget: BudgetSetting::Auto,
             partitions_max: None,
             delete_topics: true,
+            authentication: Default::default(),
+            authorization: Default::default(),
+            consumer_groups: Default::default(),
+            share_groups: Default::default(),
             given: BTreeSet::new(),
         }
     }
@@ -276,7 +292,8 @@ pub enum ConfigError {
 
 /// Every row: the broker's own, then what concerns logs and topics.
 pub(crate) fn table() -> impl Iterator<Item = &'static Setting> {
-    SETTINGS.iter().chain(LOG_SETTINGS)
+    let groups = consumer_groups::SETTINGS.iter().chain(share_groups::SETTINGS);
+    SETTINGS.iter().chain(LOG_SETTINGS).chain(groups).chain(authentication::SETTINGS).chain(authorization::SETTINGS)
 }
 
 /// The row of a key, be it one that is only kept.

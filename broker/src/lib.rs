@@ -18,6 +18,7 @@ mod metadata;
 mod metrics;
 mod partition;
 mod platform;
+mod security;
 mod server;
 mod spans;
 mod state;

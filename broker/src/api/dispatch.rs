@@ -18,9 +18,10 @@ use thiserror::Error;
 use tokio::time::Instant;
 
 use crate::api::handlers;
-use crate::api::network::session::{Principal, Session};
+use crate::api::network::session::Session;
 use crate::api::network::{Frame, MemoryShare, Responder};
 use crate::config::MemoryBudget;
+use crate::security::Principal;
 use crate::state::BrokerState;
 pub(crate) use resources::RequestResources;
 
@@ -284,7 +285,7 @@ pub(crate) enum DispatchError {
 /// topics and groups a principal may touch will be asked by the handlers, who know their names.
 fn is_allowed(principal: &Principal, _operation: Operation, _resource: Resource) -> bool {
     match principal {
-        Principal::Anonymous => true,
+        Principal::Anonymous | Principal::User(_) | Principal::Internal => true,
     }
 }
 

@@ -57,7 +57,7 @@ impl Setting {
 
 /// A setting that is one number, within a range.
 macro_rules! number {
-    ($key:literal, $field:ident, $type:ty, $first:literal..=$last:literal, $documentation:literal) => {
+    ($key:literal, $($field:ident).+, $type:ty, $first:literal..=$last:literal, $documentation:literal) => {
         Setting {
             key: $key,
             kind: if *($first..=$last).end() as i128 <= i32::MAX as i128 { ConfigKind::Int } else { ConfigKind::Long },
@@ -65,18 +65,18 @@ macro_rules! number {
             documentation: $documentation,
             takes_effect: TakesEffect::AtStart,
             apply: |config, value| {
-                config.$field =
+                config.$($field).+ =
                     value.trim().parse::<$type>().ok().filter(|number| ($first..=$last).contains(number))?;
                 Some(())
             },
-            show: |config| config.$field.to_string(),
+            show: |config| config.$($field).+.to_string(),
         }
     };
 }
 
 /// A setting that is a number of bytes within a range, or -1 for what `otherwise` says.
 macro_rules! optional {
-    ($key:literal, $field:ident, $kind:ident, $type:ty, $first:literal..=$last:literal, $otherwise:literal, $documentation:literal) => {
+    ($key:literal, $($field:ident).+, $kind:ident, $type:ty, $first:literal..=$last:literal, $otherwise:literal, $documentation:literal) => {
         Setting {
             key: $key,
             kind: ConfigKind::$kind,
@@ -84,20 +84,20 @@ macro_rules! optional {
             documentation: $documentation,
             takes_effect: TakesEffect::AtStart,
             apply: |config, value| {
-                config.$field = match value.trim() {
+                config.$($field).+ = match value.trim() {
                     "-1" => None,
                     value => Some(value.parse::<$type>().ok().filter(|number| ($first..=$last).contains(number))?),
                 };
                 Some(())
             },
-            show: |config| config.$field.map_or_else(|| "-1".to_owned(), |bytes| bytes.to_string()),
+            show: |config| config.$($field).+.map_or_else(|| "-1".to_owned(), |bytes| bytes.to_string()),
         }
     };
 }
 
 /// A setting that is a time in a unit of so many milliseconds.
 macro_rules! duration {
-    ($key:literal, $field:ident, $unit_ms:literal, $kind:ident, $documentation:literal) => {
+    ($key:literal, $($field:ident).+, $unit_ms:literal, $kind:ident, $documentation:literal) => {
         Setting {
             key: $key,
             kind: ConfigKind::$kind,
@@ -105,13 +105,15 @@ macro_rules! duration {
             documentation: $documentation,
             takes_effect: TakesEffect::AtStart,
             apply: |config, value| {
-                config.$field = Duration::from_millis(value.trim().parse::<u64>().ok()?.checked_mul($unit_ms)?);
+                config.$($field).+ = Duration::from_millis(value.trim().parse::<u64>().ok()?.checked_mul($unit_ms)?);
                 Some(())
             },
-            show: |config| (config.$field.as_millis() / $unit_ms).to_string(),
+            show: |config| (config.$($field).+.as_millis() / $unit_ms).to_string(),
         }
     };
 }
+
+pub(super) use {duration, number};
 
 /// The rows.
 pub(super) const SETTINGS: &[Setting] = &[

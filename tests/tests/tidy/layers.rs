@@ -14,16 +14,17 @@ struct Layer {
     never: &'static [&'static str],
 }
 
-const LAYERS: [Layer; 14] = [
+const LAYERS: [Layer; 15] = [
     Layer { folder: "wire/derive", may: &[], never: &[] },
     Layer { folder: "wire", may: &["pillion-wire-derive"], never: &[] },
-    Layer { folder: "client", may: &["pillion-wire"], never: &["pillion-cdc"] },
+    Layer { folder: "tls", may: &[], never: &[] },
+    Layer { folder: "client", may: &["pillion-wire", "pillion-tls", "pillion-trace-context"], never: &["pillion-cdc"] },
     Layer { folder: "trace-context", may: &[], never: &[] },
-    Layer { folder: "broker", may: &["pillion-wire", "pillion-trace-context"], never: &["pillion-cdc"] },
+    Layer { folder: "broker", may: &["pillion-wire", "pillion-tls", "pillion-trace-context"], never: &["pillion-cdc"] },
     Layer { folder: "cdc", may: &["pillion-client", "pillion-trace-context"], never: &["pillion-broker"] },
     Layer {
         folder: "console",
-        may: &["pillion-broker", "pillion-cdc", "pillion-client", "pillion-trace-context"],
+        may: &["pillion-broker", "pillion-cdc", "pillion-client", "pillion-tls", "pillion-trace-context"],
         never: &[],
     },
     Layer {
@@ -33,6 +34,7 @@ const LAYERS: [Layer; 14] = [
             "pillion-cdc",
             "pillion-client",
             "pillion-console",
+            "pillion-tls",
             "pillion-trace-context",
             "pillion-wire",
         ],

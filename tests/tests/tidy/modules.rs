@@ -20,6 +20,7 @@ const ORDERS: &[Order] = &[
             "state",
             "spans",
             "coordinator",
+            "security",
             "metadata",
             "partition",
             "storage",
@@ -38,7 +39,7 @@ const ORDERS: &[Order] = &[
         folder: "broker/src/api/",
         modules: &["connection", "dispatch", "handlers", "error_codes", "features", "network"],
     },
-    Order { folder: "broker/src/coordinator/", modules: &["transactions", "groups", "runtime"] },
+    Order { folder: "broker/src/coordinator/", modules: &["share", "transactions", "groups", "runtime"] },
     Order { folder: "broker/src/metadata/", modules: &["checkpoints", "catalogue"] },
     Order { folder: "broker/src/storage/", modules: &["log", "data_directory", "decompression", "disk", "names"] },
     Order {

@@ -5,14 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::listener::Listener;
-
-/// Whom a request is made by. Everyone is anonymous until there is authentication; the type travels with every
-/// request already so that an authorizer has something to ask about.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Principal {
-    /// Nobody in particular: `User:ANONYMOUS`.
-    Anonymous,
-}
+use crate::security::Principal;
 
 /// Tells a connection from every other of this process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -37,12 +30,4 @@ pub(crate) struct Session {
     pub(crate) peer: SocketAddr,
     /// Who it is.
     pub(crate) principal: Principal,
-}
-
-impl std::fmt::Display for Principal {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Anonymous => formatter.write_str("User:ANONYMOUS"),
-        }
-    }
 }

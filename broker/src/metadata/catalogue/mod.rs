@@ -5,6 +5,7 @@
 //! `producer-ids`.
 
 mod broker_configs;
+mod entries;
 mod error;
 mod record;
 #[cfg(test)]
@@ -93,12 +94,7 @@ impl Catalogue {
     /// # Errors
     /// [`CatalogueError`] when a record is not readable.
     pub(crate) fn topics(&self) -> Result<Vec<(String, TopicRecord)>, CatalogueError> {
-        let state = self.state.lock();
-        let topics = state.entries.range(TOPIC_PREFIX.to_owned()..);
-        let topics = topics.map_while(|(key, value)| Some((key.strip_prefix(TOPIC_PREFIX)?.to_owned(), value)));
-        topics
-            .filter_map(|(name, value)| Some(record::read(Some(value)).transpose()?.map(|record| (name, record))))
-            .collect()
+        self.entries(TOPIC_PREFIX)
     }
 
     /// Whether nothing was ever written to it: the data directory is new, or another program's.

@@ -1,0 +1,37 @@
+//! Records that other modules keep in the catalogue, each kind under its own key prefix.
+
+use pillion_wire::Message;
+
+use super::{Catalogue, CatalogueError, record};
+
+impl Catalogue {
+    /// Reads the records whose keys start with `prefix`. The keys are returned without it.
+    ///
+    /// # Errors
+    /// [`CatalogueError`] if a record cannot be decoded.
+    pub(crate) fn entries<M: Message>(&self, prefix: &str) -> Result<Vec<(String, M)>, CatalogueError> {
+        let state = self.state.lock();
+        let entries = state.entries.range(prefix.to_owned()..);
+        let entries = entries.map_while(|(key, value)| Some((key.strip_prefix(prefix)?.to_owned(), value)));
+        entries
+            .filter_map(|(key, value)| Some(record::read(Some(value)).transpose()?.map(|record| (key, record))))
+            .collect()
+    }
+
+    /// Stores records under `prefix`, and deletes the keys whose record is `None`. The changes become durable
+    /// together or not at all. Blocks.
+    ///
+    /// # Errors
+    /// [`CatalogueError`] if they cannot be written.
+    pub(crate) fn put_entries<M: Message>(
+        &self,
+        prefix: &str,
+        changes: impl IntoIterator<Item = (String, Option<M>)>,
+    ) -> Result<(), CatalogueError> {
+        let changes = changes
+            .into_iter()
+            .map(|(key, value)| Ok((format!("{prefix}{key}"), value.as_ref().map(record::write).transpose()?)));
+        let changes = changes.collect::<Result<Vec<_>, CatalogueError>>()?;
+        self.state.lock().write(changes)
+    }
+}

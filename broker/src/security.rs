@@ -1,0 +1,8 @@
+//! Authentication, authorization and quotas. The state is in memory, and the catalogue stores it.
+
+pub(crate) mod authentication;
+pub(crate) mod authorizer;
+mod principal;
+pub(crate) mod quotas;
+
+pub(crate) use principal::Principal;

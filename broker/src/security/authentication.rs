@@ -1,0 +1,1 @@
+//! Establishes the principal of a connection.

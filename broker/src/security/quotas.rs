@@ -1,0 +1,1 @@
+//! Client quotas (KIP-13, KIP-124).
