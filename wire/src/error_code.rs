@@ -129,8 +129,13 @@ pub enum ErrorCode {
     TelemetryTooLarge = 118,
     InvalidRegistration = 119,
     TransactionAbortable = 120,
+    InvalidRecordState = 121,
+    ShareSessionNotFound = 122,
+    InvalidShareSessionEpoch = 123,
+    FencedStateEpoch = 124,
     InvalidRegularExpression = 128,
     RebootstrapRequired = 129,
+    ShareSessionLimitReached = 133,
 }
 
 /// Every code with its name in the protocol guide.
@@ -257,8 +262,13 @@ const CODES: &[(ErrorCode, &str)] = &[
     (ErrorCode::TelemetryTooLarge, "TELEMETRY_TOO_LARGE"),
     (ErrorCode::InvalidRegistration, "INVALID_REGISTRATION"),
     (ErrorCode::TransactionAbortable, "TRANSACTION_ABORTABLE"),
+    (ErrorCode::InvalidRecordState, "INVALID_RECORD_STATE"),
+    (ErrorCode::ShareSessionNotFound, "SHARE_SESSION_NOT_FOUND"),
+    (ErrorCode::InvalidShareSessionEpoch, "INVALID_SHARE_SESSION_EPOCH"),
+    (ErrorCode::FencedStateEpoch, "FENCED_STATE_EPOCH"),
     (ErrorCode::InvalidRegularExpression, "INVALID_REGULAR_EXPRESSION"),
     (ErrorCode::RebootstrapRequired, "REBOOTSTRAP_REQUIRED"),
+    (ErrorCode::ShareSessionLimitReached, "SHARE_SESSION_LIMIT_REACHED"),
 ];
 
 impl ErrorCode {
@@ -319,6 +329,9 @@ impl ErrorCode {
                 | Self::InconsistentTopicId
                 | Self::FetchSessionTopicIdError
                 | Self::ConcurrentTransactions
+                | Self::ShareSessionNotFound
+                | Self::InvalidShareSessionEpoch
+                | Self::ShareSessionLimitReached
         )
     }
 }

@@ -25,11 +25,17 @@ const GAPS: &[(&str, RangeInclusive<i16>, &str)] = &[
     ("DeleteGroupsResponse", 3..=3, "messages for each group are newer than their schemas"),
     ("DescribeLogDirsRequest", 5..=5, "KIP-1066 is newer than their schemas"),
     ("DescribeLogDirsResponse", 5..=5, "KIP-1066 is newer than their schemas"),
+    ("DescribeShareGroupOffsetsRequest", 1..=1, "KIP-1226 is newer than their schemas"),
+    ("DescribeShareGroupOffsetsResponse", 1..=1, "KIP-1226 is newer than their schemas"),
     ("InitProducerIdResponse", 6..=6, "KIP-939: unstable in Kafka 4.4, which we leave out"),
     ("ListOffsetsRequest", 11..=11, "KIP-1023 is newer than their schemas"),
     ("ListOffsetsResponse", 11..=11, "KIP-1023 is newer than their schemas"),
     ("OffsetCommitRequest", 10..=10, "topic ids were unstable in their schemas; the response, version 10, they have"),
     ("OffsetFetchRequest", 10..=10, "topic ids were unstable in their schemas; the response, version 10, they have"),
+    ("ShareAcknowledgeRequest", 2..=2, "KIP-1222 is newer than their schemas"),
+    ("ShareAcknowledgeResponse", 2..=2, "KIP-1222 is newer than their schemas"),
+    ("ShareFetchRequest", 2..=2, "KIP-1206 and KIP-1222 are newer than their schemas"),
+    ("ShareFetchResponse", 2..=2, "KIP-1206 and KIP-1222 are newer than their schemas"),
     ("TxnOffsetCommitRequest", 6..=6, "KIP-1319 is newer than their schemas"),
     ("TxnOffsetCommitResponse", 6..=6, "KIP-1319 is newer than their schemas"),
     ("WriteTxnMarkersRequest", 2..=2, "KIP-1228 is newer than their schemas"),
@@ -41,8 +47,14 @@ const FIELDS_OF_GAPS: &[(&str, &str)] = &[
     ("ApiVersionsRequest", ", cluster_id: None, node_id: -1"),
     ("DeleteGroupsResponse", ", error_message: None"),
     ("DescribeLogDirsResponse", ", is_cordoned: false"),
+    ("DescribeShareGroupOffsetsResponse", ", lag: -1"),
     ("InitProducerIdRequest", ", enable_2_pc: false, keep_prepared_txn: false"),
     ("InitProducerIdResponse", ", ongoing_txn_producer_id: -1, ongoing_txn_producer_epoch: -1"),
+    ("ShareAcknowledgeRequest", ", is_renew_ack: false"),
+    ("ShareAcknowledgeResponse", ", acquisition_lock_timeout_ms: 0"),
+    ("ShareFetchRequest", ", share_acquire_mode: 0, is_renew_ack: false"),
+    // Only the withdrawn version 0 had it.
+    ("ShareFetchRequest", ", partition_max_bytes: 0"),
     ("TxnOffsetCommitRequest", ", topic_id: 00000000-0000-0000-0000-000000000000"),
     // Theirs is called `generation_id`, as before Kafka 4.4.
     ("TxnOffsetCommitRequest", "_or_member_epoch"),
@@ -79,7 +91,8 @@ fn fields(debug: &str) -> String {
             }
             ' ' if rest.peek() == Some(&'{') => {}
             '(' => {
-                let keep = word == "Some";
+                // ShareFetch's records are nullable in their schema only.
+                let keep = word == "Some" && !text.ends_with(" records: ");
                 unwrapped.push(!keep);
                 text.push_str(if keep { "Some(" } else { "" });
             }
@@ -98,8 +111,8 @@ fn fields(debug: &str) -> String {
     text.replace(", unknown_tagged_fields:{}", "").replace("unknown_tagged_fields:{}", "").replace("_match:", "match:")
 }
 
-/// Our debug output of it hides what may be a password; what they write again is compared all the same.
-const HIDDEN: &str = "SaslAuthenticateRequest";
+/// Our debug output of these hides secrets; their encodings are still compared.
+const HIDDEN: [&str; 2] = ["AlterUserScramCredentialsRequest", "SaslAuthenticateRequest"];
 
 /// Compares the two codecs of one message; returns the versions only one of them has.
 fn compare<Ours, Theirs>() -> Vec<i16>
@@ -141,7 +154,7 @@ where
             .filter(|(message, _)| *message == name)
             .fold(fields(&debug), |text, (_, field)| text.replace(field, ""))
     };
-    if name != HIDDEN {
+    if !HIDDEN.contains(&name) {
         assert_eq!(known(format!("{theirs:?}")), known(format!("{ours:?}")), "{name} version {version}");
     }
 
@@ -224,5 +237,18 @@ fn fields_are_compared_without_the_names_of_types() {
     let expected = r#"{ first: Some({ text: "a (b) {c} \"d\"" }), second: b"(\\{" }"#;
     assert_eq!(fields(&format!("{value:?}")), expected);
     let wrapped = "Outer { records: Some(Bytes(b\"x\")), unknown_tagged_fields: {} }";
-    assert_eq!(fields(wrapped), "{ records: Some(b\"x\") }");
+    assert_eq!(fields(wrapped), "{ records: b\"x\" }");
+}
+
+#[test]
+fn debug_output_omits_salted_passwords() {
+    let upsertion = messages::alter_user_scram_credentials::ScramCredentialUpsertion {
+        name: "alice".to_owned(),
+        mechanism: 1,
+        iterations: 4096,
+        salt: Bytes::from_static(b"salt"),
+        salted_password: Bytes::from_static(b"secret"),
+    };
+    let expected = r#"ScramCredentialUpsertion { name: "alice", mechanism: 1, iterations: 4096, .. }"#;
+    assert_eq!(format!("{upsertion:?}"), expected);
 }
