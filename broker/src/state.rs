@@ -25,6 +25,7 @@ use crate::metadata::catalogue::{Catalogue, CatalogueError, ConfigEntry, Topic, 
 use crate::metadata::checkpoints::CheckpointFiles;
 use crate::metrics::Metrics;
 use crate::partition::{Partition, PartitionShared};
+use crate::security::authorizer::Authorizer;
 use crate::spans::BrokerSpans;
 use crate::storage::log::{Log, LogConfig, LogError};
 
@@ -49,6 +50,8 @@ pub(crate) struct BrokerState {
     pub(crate) groups: Arc<GroupCoordinator>,
     /// Transactional producers and what is in their transactions.
     pub(crate) transactions: TransactionCoordinator,
+    /// The ACLs, if `authorizer.class.name` is set.
+    pub(crate) authorizer: Option<Arc<Authorizer>>,
     /// Spans of produced batches.
     pub(crate) spans: BrokerSpans,
     /// What is counted.
@@ -159,6 +162,7 @@ impl BrokerState {
             partitions,
             groups,
             transactions,
+            authorizer: None,
             spans,
             metrics,
             topic_changes,

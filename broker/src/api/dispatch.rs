@@ -1,7 +1,7 @@
 //! The table of APIs, and how a frame finds its handler.
 //!
-//! One table is the source of everything said about an API: its key, the versions advertised and served, what an
-//! authorizer will ask, and the handler.
+//! The table gives each API's key, its advertised and served versions, and its handler. Handlers authorize the resources
+//! that a request names, and a test requires that of every API in the table.
 
 mod resources;
 
@@ -21,7 +21,7 @@ use crate::api::handlers;
 use crate::api::network::session::Session;
 use crate::api::network::{Frame, MemoryShare, Responder};
 use crate::config::MemoryBudget;
-use crate::security::Principal;
+use crate::security::{Access, Operation, Resource};
 use crate::state::BrokerState;
 pub(crate) use resources::RequestResources;
 
@@ -29,44 +29,6 @@ pub(crate) use resources::RequestResources;
 pub(crate) const PRODUCE: usize = 0;
 /// The memory of a request that is being handled, and of each of its array elements with its part of the response.
 const ELEMENT_BYTES: usize = 256;
-
-/// What an authorizer will be asked whether a principal may do it (Kafka's `AclOperation`).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Operation {
-    /// Anyone may.
-    Unchecked,
-    /// Read records, or commit offsets.
-    Read,
-    /// Write records.
-    Write,
-    /// Make topics.
-    Create,
-    /// Change topics.
-    Alter,
-    /// Delete topics, records or groups.
-    Delete,
-    /// See that something exists.
-    Describe,
-    /// See configurations.
-    DescribeConfigs,
-    /// Change configurations.
-    AlterConfigs,
-    /// Get a producer id.
-    IdempotentWrite,
-}
-
-/// What an operation is on (Kafka's `ResourceType`).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Resource {
-    /// The broker as a whole.
-    Cluster,
-    /// The topics the request names.
-    Topic,
-    /// The group the request names.
-    Group,
-    /// The transactional id the request names.
-    TransactionalId,
-}
 
 /// One API.
 pub(crate) struct Api {
@@ -78,29 +40,23 @@ pub(crate) struct Api {
     pub(crate) advertised: RangeInclusive<i16>,
     /// Versions that are answered.
     pub(crate) served: RangeInclusive<i16>,
-    /// What its principal must be allowed to do.
-    pub(crate) operation: Operation,
-    /// On what.
-    pub(crate) resource: Resource,
     flexible_from: i16,
     handle: fn(Call) -> Result<Flow, DecodeError>,
 }
 
 macro_rules! api {
-    ($request:ident, $operation:ident on $resource:ident, $handle:path) => {
-        api!($request, $operation on $resource, $handle, advertised from *messages::$request::VERSIONS.start())
+    ($request:ident, $handle:path) => {
+        api!($request, $handle, advertised from *messages::$request::VERSIONS.start())
     };
-    ($request:ident, $operation:ident on $resource:ident, $handle:path, advertised from $first:expr) => {
-        api!($request, $operation on $resource, $handle, $first..=*messages::$request::VERSIONS.end())
+    ($request:ident, $handle:path, advertised from $first:expr) => {
+        api!($request, $handle, $first..=*messages::$request::VERSIONS.end())
     };
-    ($request:ident, $operation:ident on $resource:ident, $handle:path, $advertised:expr) => {
+    ($request:ident, $handle:path, $advertised:expr) => {
         Api {
             key: <messages::$request as pillion_wire::ApiMessage>::KEY,
             name: <messages::$request as pillion_wire::ApiMessage>::API,
             advertised: $advertised,
             served: *messages::$request::VERSIONS.start()..=*$advertised.end(),
-            operation: Operation::$operation,
-            resource: Resource::$resource,
             flexible_from: messages::$request::FLEXIBLE_FROM,
             handle: |mut call| {
                 let request = call.decode::<messages::$request>()?;
@@ -113,53 +69,53 @@ macro_rules! api {
 /// Every API this broker answers, by key.
 pub(crate) static APIS: &[Api] = &[
     // Versions 0 to 2 are advertised and refused: older librdkafka turns compression off otherwise (KAFKA-18659).
-    api!(ProduceRequest, Write on Topic, handlers::produce::handle, advertised from 0),
-    api!(FetchRequest, Read on Topic, handlers::fetch::handle),
-    api!(ListOffsetsRequest, Describe on Topic, handlers::list_offsets::handle),
-    api!(MetadataRequest, Describe on Topic, handlers::metadata::handle),
-    api!(OffsetCommitRequest, Read on Group, handlers::offset_commit::handle),
-    api!(OffsetFetchRequest, Describe on Group, handlers::offset_fetch::handle),
-    api!(FindCoordinatorRequest, Describe on Group, handlers::find_coordinator::handle),
-    api!(JoinGroupRequest, Read on Group, handlers::join_group::handle),
-    api!(HeartbeatRequest, Read on Group, handlers::heartbeat::handle),
-    api!(LeaveGroupRequest, Read on Group, handlers::leave_group::handle),
-    api!(SyncGroupRequest, Read on Group, handlers::sync_group::handle),
-    api!(DescribeGroupsRequest, Describe on Group, handlers::describe_groups::handle),
-    api!(ListGroupsRequest, Describe on Cluster, handlers::list_groups::handle),
-    api!(ApiVersionsRequest, Unchecked on Cluster, handlers::api_versions::handle),
-    api!(CreateTopicsRequest, Create on Topic, handlers::create_topics::handle),
-    api!(DeleteTopicsRequest, Delete on Topic, handlers::delete_topics::handle),
-    api!(DeleteRecordsRequest, Delete on Topic, handlers::delete_records::handle),
-    api!(InitProducerIdRequest, IdempotentWrite on Cluster, handlers::init_producer_id::handle),
-    api!(OffsetForLeaderEpochRequest, Describe on Topic, handlers::offset_for_leader_epoch::handle),
-    api!(AddPartitionsToTxnRequest, Write on TransactionalId, handlers::add_partitions_to_txn::handle),
-    api!(AddOffsetsToTxnRequest, Write on TransactionalId, handlers::add_offsets_to_txn::handle),
-    api!(EndTxnRequest, Write on TransactionalId, handlers::end_txn::handle),
-    api!(WriteTxnMarkersRequest, Alter on Cluster, handlers::write_txn_markers::handle),
-    api!(TxnOffsetCommitRequest, Read on Group, handlers::txn_offset_commit::handle),
-    api!(DescribeAclsRequest, Describe on Cluster, handlers::describe_acls::handle),
-    api!(DescribeConfigsRequest, DescribeConfigs on Topic, handlers::describe_configs::handle),
-    api!(AlterConfigsRequest, AlterConfigs on Topic, handlers::alter_configs::handle),
-    api!(AlterReplicaLogDirsRequest, Alter on Cluster, handlers::alter_replica_log_dirs::handle),
-    api!(DescribeLogDirsRequest, Describe on Cluster, handlers::describe_log_dirs::handle),
-    api!(CreatePartitionsRequest, Alter on Topic, handlers::create_partitions::handle),
-    api!(DescribeDelegationTokenRequest, Describe on Cluster, handlers::describe_delegation_token::handle),
-    api!(DeleteGroupsRequest, Delete on Group, handlers::delete_groups::handle),
-    api!(ElectLeadersRequest, Alter on Cluster, handlers::elect_leaders::handle),
-    api!(IncrementalAlterConfigsRequest, AlterConfigs on Topic, handlers::incremental_alter_configs::handle),
-    api!(AlterPartitionReassignmentsRequest, Alter on Cluster, handlers::alter_partition_reassignments::handle),
-    api!(ListPartitionReassignmentsRequest, Describe on Cluster, handlers::list_partition_reassignments::handle),
-    api!(OffsetDeleteRequest, Delete on Group, handlers::offset_delete::handle),
-    api!(DescribeClientQuotasRequest, DescribeConfigs on Cluster, handlers::describe_client_quotas::handle),
-    api!(DescribeUserScramCredentialsRequest, Describe on Cluster, handlers::describe_user_scram_credentials::handle),
-    api!(DescribeQuorumRequest, Describe on Cluster, handlers::describe_quorum::handle),
-    api!(UpdateFeaturesRequest, Alter on Cluster, handlers::update_features::handle),
-    api!(DescribeClusterRequest, Describe on Cluster, handlers::describe_cluster::handle),
-    api!(DescribeProducersRequest, Read on Topic, handlers::describe_producers::handle),
-    api!(DescribeTransactionsRequest, Describe on TransactionalId, handlers::describe_transactions::handle),
-    api!(ListTransactionsRequest, Describe on TransactionalId, handlers::list_transactions::handle),
-    api!(ListConfigResourcesRequest, DescribeConfigs on Cluster, handlers::list_config_resources::handle),
-    api!(DescribeTopicPartitionsRequest, Describe on Topic, handlers::describe_topic_partitions::handle),
+    api!(ProduceRequest, handlers::produce::handle, advertised from 0),
+    api!(FetchRequest, handlers::fetch::handle),
+    api!(ListOffsetsRequest, handlers::list_offsets::handle),
+    api!(MetadataRequest, handlers::metadata::handle),
+    api!(OffsetCommitRequest, handlers::offset_commit::handle),
+    api!(OffsetFetchRequest, handlers::offset_fetch::handle),
+    api!(FindCoordinatorRequest, handlers::find_coordinator::handle),
+    api!(JoinGroupRequest, handlers::join_group::handle),
+    api!(HeartbeatRequest, handlers::heartbeat::handle),
+    api!(LeaveGroupRequest, handlers::leave_group::handle),
+    api!(SyncGroupRequest, handlers::sync_group::handle),
+    api!(DescribeGroupsRequest, handlers::describe_groups::handle),
+    api!(ListGroupsRequest, handlers::list_groups::handle),
+    api!(ApiVersionsRequest, handlers::api_versions::handle),
+    api!(CreateTopicsRequest, handlers::create_topics::handle),
+    api!(DeleteTopicsRequest, handlers::delete_topics::handle),
+    api!(DeleteRecordsRequest, handlers::delete_records::handle),
+    api!(InitProducerIdRequest, handlers::init_producer_id::handle),
+    api!(OffsetForLeaderEpochRequest, handlers::offset_for_leader_epoch::handle),
+    api!(AddPartitionsToTxnRequest, handlers::add_partitions_to_txn::handle),
+    api!(AddOffsetsToTxnRequest, handlers::add_offsets_to_txn::handle),
+    api!(EndTxnRequest, handlers::end_txn::handle),
+    api!(WriteTxnMarkersRequest, handlers::write_txn_markers::handle),
+    api!(TxnOffsetCommitRequest, handlers::txn_offset_commit::handle),
+    api!(DescribeAclsRequest, handlers::describe_acls::handle),
+    api!(DescribeConfigsRequest, handlers::describe_configs::handle),
+    api!(AlterConfigsRequest, handlers::alter_configs::handle),
+    api!(AlterReplicaLogDirsRequest, handlers::alter_replica_log_dirs::handle),
+    api!(DescribeLogDirsRequest, handlers::describe_log_dirs::handle),
+    api!(CreatePartitionsRequest, handlers::create_partitions::handle),
+    api!(DescribeDelegationTokenRequest, handlers::describe_delegation_token::handle),
+    api!(DeleteGroupsRequest, handlers::delete_groups::handle),
+    api!(ElectLeadersRequest, handlers::elect_leaders::handle),
+    api!(IncrementalAlterConfigsRequest, handlers::incremental_alter_configs::handle),
+    api!(AlterPartitionReassignmentsRequest, handlers::alter_partition_reassignments::handle),
+    api!(ListPartitionReassignmentsRequest, handlers::list_partition_reassignments::handle),
+    api!(OffsetDeleteRequest, handlers::offset_delete::handle),
+    api!(DescribeClientQuotasRequest, handlers::describe_client_quotas::handle),
+    api!(DescribeUserScramCredentialsRequest, handlers::describe_user_scram_credentials::handle),
+    api!(DescribeQuorumRequest, handlers::describe_quorum::handle),
+    api!(UpdateFeaturesRequest, handlers::update_features::handle),
+    api!(DescribeClusterRequest, handlers::describe_cluster::handle),
+    api!(DescribeProducersRequest, handlers::describe_producers::handle),
+    api!(DescribeTransactionsRequest, handlers::describe_transactions::handle),
+    api!(ListTransactionsRequest, handlers::list_transactions::handle),
+    api!(ListConfigResourcesRequest, handlers::list_config_resources::handle),
+    api!(DescribeTopicPartitionsRequest, handlers::describe_topic_partitions::handle),
 ];
 
 /// A request on its way to its handler.
@@ -194,6 +150,16 @@ impl Call {
     /// The request's version.
     pub(crate) fn version(&self) -> i16 {
         self.header.api_version
+    }
+
+    /// The connection's permissions, for filtering listings and for checks after the call is gone.
+    pub(crate) fn access(&self) -> Access {
+        Access::new(self.broker.authorizer.as_ref(), &self.session.principal, self.session.peer.ip())
+    }
+
+    /// Whether the connection may perform the operation. A denial is logged and counted.
+    pub(crate) fn is_allowed(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.access().is_allowed(operation, resource)
     }
 
     /// Answers at once.
@@ -244,16 +210,6 @@ pub(crate) enum DispatchError {
         /// The version asked for.
         version: i16,
     },
-    /// The principal may not use the API at all.
-    #[error("{principal} is not authorized to {operation:?} {resource:?}")]
-    Denied {
-        /// Who asked.
-        principal: Principal,
-        /// For what.
-        operation: Operation,
-        /// On what.
-        resource: Resource,
-    },
     /// A Produce request that is read batch by batch does not parse.
     #[error("Produce: {0}")]
     StreamedProduce(#[source] DecodeError),
@@ -279,14 +235,6 @@ pub(crate) enum DispatchError {
         #[source]
         source: DecodeError,
     },
-}
-
-/// What every request is asked before its handler sees it. Without authentication everyone may do everything; which
-/// topics and groups a principal may touch will be asked by the handlers, who know their names.
-fn is_allowed(principal: &Principal, _operation: Operation, _resource: Resource) -> bool {
-    match principal {
-        Principal::Anonymous | Principal::User(_) | Principal::Internal => true,
-    }
 }
 
 /// What a frame asks for, its body not yet read.
@@ -333,10 +281,6 @@ pub(crate) fn dispatch(
 ) -> Result<Flow, DispatchError> {
     let Parsed { header, api, place, body } = parse(&frame.bytes)?;
     let version = header.api_version;
-    let (principal, operation, resource) = (&session.principal, api.operation, api.resource);
-    if !is_allowed(principal, operation, resource) {
-        return Err(DispatchError::Denied { principal: principal.clone(), operation, resource });
-    }
     let responder = || Responder::new(Arc::clone(queue), place, header.correlation_id, version);
     let Some(body) = body else {
         if api.key == API_VERSIONS_KEY {
@@ -365,10 +309,6 @@ pub(crate) fn dispatch_batch(
     mut responder: Responder,
     frame: Frame,
 ) -> Flow {
-    if !is_allowed(&session.principal, APIS[PRODUCE].operation, APIS[PRODUCE].resource) {
-        responder.close();
-        return Flow::Done;
-    }
     responder.hold(resources.accounts.pending.charge(3 * ELEMENT_BYTES));
     let (broker, resources, session) = (Arc::clone(broker), Arc::clone(resources), session.clone());
     handlers::produce::handle(
