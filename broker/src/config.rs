@@ -4,6 +4,7 @@ pub(crate) mod authentication;
 pub(crate) mod authorization;
 pub(crate) mod consumer_groups;
 mod dynamic;
+pub(crate) mod group;
 mod kept;
 mod limits;
 mod log_config;

@@ -21,7 +21,7 @@ use crate::coordinator::groups::limits::GroupLimits;
 use crate::coordinator::runtime::CoordinatorMemory;
 use crate::coordinator::transactions::coordinator::TransactionCoordinator;
 use crate::coordinator::transactions::limits::TransactionLimits;
-use crate::metadata::catalogue::{Catalogue, CatalogueError, ConfigEntry, Topic, TopicRecord, Topics};
+use crate::metadata::catalogue::{Catalogue, CatalogueError, ConfigEntry, GroupConfigs, Topic, TopicRecord, Topics};
 use crate::metadata::checkpoints::CheckpointFiles;
 use crate::metrics::Metrics;
 use crate::partition::{Partition, PartitionShared};
@@ -48,6 +48,8 @@ pub(crate) struct BrokerState {
     pub(crate) partitions: Arc<PartitionShared>,
     /// Consumer groups and their committed offsets.
     pub(crate) groups: Arc<GroupCoordinator>,
+    /// The settings of single groups.
+    pub(crate) group_configs: Arc<GroupConfigs>,
     /// Transactional producers and what is in their transactions.
     pub(crate) transactions: TransactionCoordinator,
     /// The ACLs, if `authorizer.class.name` is set.
@@ -141,6 +143,7 @@ impl BrokerState {
         let limits = Limits::of(&config);
         limits.log(&settings);
         let memory = CoordinatorMemory::new(limits.coordinator_bytes);
+        let group_configs = Arc::new(GroupConfigs::new(&config, memory.stored.clone()));
         let groups = Arc::new(GroupCoordinator::new(GroupLimits { memory: memory.clone(), ..(&config).into() }));
         let transaction_limits = TransactionLimits { memory, ..(&config).into() };
         let (for_markers, of_offsets) = (Arc::clone(&topics), Arc::clone(&groups));
@@ -161,6 +164,7 @@ impl BrokerState {
             catalogue,
             partitions,
             groups,
+            group_configs,
             transactions,
             authorizer: None,
             spans,

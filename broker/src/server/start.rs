@@ -270,6 +270,7 @@ fn open(disk: Arc<dyn Disk>, mut config: BrokerConfig) -> Result<(BrokerState, D
     }
     let identity = (directory.cluster_id().to_owned(), directory.directory_id());
     let state = BrokerState::new(config, settings, identity, catalogue, shared);
+    state.group_configs.load(&state.catalogue, &state.config).map_err(failed)?;
     state.topics.add(opened);
     if !clean {
         write_first_checkpoints(&state)?;

@@ -7,6 +7,7 @@
 mod broker_configs;
 mod entries;
 mod error;
+mod group_configs;
 mod record;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ use pillion_wire::records::{BatchBuilder, BatchHeader, Compression, Record, read
 use uuid::Uuid;
 
 pub use error::CatalogueError;
+pub(crate) use group_configs::{GroupConfigChangeError, GroupConfigs};
 pub(crate) use record::{ConfigEntry, TopicRecord};
 use record::{LeaderEpochRecord, ProducerIdsRecord};
 pub(crate) use topics::{Topic, TopicUsage, Topics, TopicsSnapshot};

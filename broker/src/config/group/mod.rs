@@ -1,0 +1,151 @@
+//! Group configs: the settings of one consumer or share group, which override the broker's.
+
+mod keys;
+mod offset_reset;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use thiserror::Error;
+
+pub(crate) use keys::{DEAD_LETTER_TOPIC, GROUP_CONFIG_KEYS, GroupConfigKey};
+pub(crate) use offset_reset::OffsetReset;
+
+use super::BrokerConfig;
+use super::topic::ConfigChange;
+
+/// A group's own settings and their effective values.
+#[derive(Debug, Clone)]
+pub(crate) struct GroupConfig {
+    entries: BTreeMap<&'static str, String>,
+    /// `None` where the broker's setting applies, as for the next three.
+    pub(crate) consumer_session_timeout: Option<Duration>,
+    pub(crate) consumer_heartbeat_interval: Option<Duration>,
+    pub(crate) share_session_timeout: Option<Duration>,
+    pub(crate) share_heartbeat_interval: Option<Duration>,
+    pub(crate) share: ShareConfig,
+}
+
+/// The effective settings of a group's share partitions.
+#[derive(Debug, Clone)]
+pub(crate) struct ShareConfig {
+    pub(crate) lock_duration: Duration,
+    pub(crate) delivery_limit: i16,
+    /// The most offsets that may be in flight in one partition.
+    pub(crate) record_locks: i64,
+    pub(crate) offset_reset: OffsetReset,
+    pub(crate) read_committed: bool,
+    pub(crate) allows_renewal: bool,
+    pub(crate) dead_letter_topic: Option<Arc<str>>,
+    pub(crate) copies_dead_letters: bool,
+}
+
+/// A change to a group's settings that is refused.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub(crate) enum GroupConfigError {
+    #[error("unknown group config {0}")]
+    UnknownKey(String),
+    #[error("the value of {key} is not valid: expected {expected}")]
+    InvalidValue { key: &'static str, expected: String },
+    #[error("{0} is not a list, so it can only be set or deleted")]
+    NotAList(&'static str),
+    #[error("{0}.session.timeout.ms must be greater than {0}.heartbeat.interval.ms")]
+    HeartbeatTooSlow(&'static str),
+}
+
+impl GroupConfig {
+    /// Loads stored settings. Unknown keys are skipped, and numbers are clamped to the broker's current bounds.
+    pub(crate) fn load(stored: impl IntoIterator<Item = (String, String)>, broker: &BrokerConfig) -> Self {
+        let known = stored.into_iter().filter_map(|(name, value)| Some((GroupConfigKey::find(&name)?.name, value)));
+        Self::resolve(known.collect(), broker)
+    }
+
+    /// The settings that the group has set.
+    pub(crate) fn entries(&self) -> &BTreeMap<&'static str, String> {
+        &self.entries
+    }
+
+    /// The settings after `changes`.
+    ///
+    /// # Errors
+    /// [`GroupConfigError`] for the first change that is refused.
+    pub(crate) fn changed<'a>(
+        &self,
+        changes: impl IntoIterator<Item = (&'a str, ConfigChange)>,
+        broker: &BrokerConfig,
+    ) -> Result<Self, GroupConfigError> {
+        let mut entries = self.entries.clone();
+        for (name, change) in changes {
+            let key = match GroupConfigKey::find(name) {
+                Some(key) => key,
+                None if change == ConfigChange::Delete => continue,
+                None => return Err(GroupConfigError::UnknownKey(name.to_owned())),
+            };
+            let current = entries.remove(key.name).unwrap_or_default();
+            if let Some(value) = change.applied(key.kind, &current).map_err(|_| GroupConfigError::NotAList(key.name))? {
+                let invalid = |expected| GroupConfigError::InvalidValue { key: key.name, expected };
+                entries.insert(key.name, key.normalize(&value, broker).map_err(invalid)?);
+            }
+        }
+        let values = Values { entries: &entries, broker };
+        for protocol in ["consumer", "share", "streams"] {
+            let [session, heartbeat] =
+                ["session.timeout.ms", "heartbeat.interval.ms"].map(|key| format!("{protocol}.{key}"));
+            let is_set = values.own_number(&session).or(values.own_number(&heartbeat)).is_some();
+            if is_set && values.number(&session) <= values.number(&heartbeat) {
+                return Err(GroupConfigError::HeartbeatTooSlow(protocol));
+            }
+        }
+        Ok(Self::resolve(entries, broker))
+    }
+
+    fn resolve(entries: BTreeMap<&'static str, String>, broker: &BrokerConfig) -> Self {
+        let values = Values { entries: &entries, broker };
+        let millis = |number: i64| Duration::from_millis(number.unsigned_abs());
+        let own_duration = |name| values.own_number(name).map(millis);
+        let share = ShareConfig {
+            lock_duration: millis(values.number("share.record.lock.duration.ms")),
+            delivery_limit: i16::try_from(values.number("share.delivery.count.limit")).unwrap_or(i16::MAX),
+            record_locks: values.number("share.partition.max.record.locks"),
+            offset_reset: OffsetReset::parse(&values.text("share.auto.offset.reset")).unwrap_or(OffsetReset::Latest),
+            read_committed: values.text("share.isolation.level") == "read_committed",
+            allows_renewal: values.text("share.renew.acknowledge.enable") == "true",
+            dead_letter_topic: Some(values.text(DEAD_LETTER_TOPIC)).filter(|name| !name.is_empty()).map(Arc::from),
+            copies_dead_letters: values.text("errors.deadletterqueue.copy.record.enable") == "true",
+        };
+        Self {
+            consumer_session_timeout: own_duration("consumer.session.timeout.ms"),
+            consumer_heartbeat_interval: own_duration("consumer.heartbeat.interval.ms"),
+            share_session_timeout: own_duration("share.session.timeout.ms"),
+            share_heartbeat_interval: own_duration("share.heartbeat.interval.ms"),
+            share,
+            entries,
+        }
+    }
+}
+
+/// Looks up effective values by key.
+struct Values<'a> {
+    entries: &'a BTreeMap<&'static str, String>,
+    broker: &'a BrokerConfig,
+}
+
+impl Values<'_> {
+    fn text(&self, name: &str) -> String {
+        let default = || Some(GroupConfigKey::find(name)?.default_value(self.broker));
+        self.entries.get(name).cloned().or_else(default).unwrap_or_default()
+    }
+
+    fn own_number(&self, name: &str) -> Option<i64> {
+        let number: i64 = self.entries.get(name)?.parse().ok()?;
+        let (min, max) = GroupConfigKey::find(name)?.range(self.broker)?;
+        Some(number.min(max).max(min))
+    }
+
+    fn number(&self, name: &str) -> i64 {
+        self.own_number(name).or_else(|| self.text(name).parse().ok()).unwrap_or_default()
+    }
+}
