@@ -5,5 +5,5 @@ pub(crate) mod authorizer;
 mod principal;
 pub(crate) mod quotas;
 
-pub(crate) use authorizer::{Access, Operation, Resource};
+pub(crate) use authorizer::{Access, Denied, Operation, Resource};
 pub(crate) use principal::Principal;

@@ -21,7 +21,7 @@ use crate::api::handlers;
 use crate::api::network::session::Session;
 use crate::api::network::{Frame, MemoryShare, Responder};
 use crate::config::MemoryBudget;
-use crate::security::{Access, Operation, Resource};
+use crate::security::{Access, Denied, Operation, Resource};
 use crate::state::BrokerState;
 pub(crate) use resources::RequestResources;
 
@@ -160,6 +160,11 @@ impl Call {
     /// Whether the connection may perform the operation. A denial is logged and counted.
     pub(crate) fn is_allowed(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.access().is_allowed(operation, resource)
+    }
+
+    /// As [`Call::is_allowed`], with Kafka's error for the type of resource.
+    pub(crate) fn authorize(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Denied> {
+        self.access().authorize(operation, resource)
     }
 
     /// Answers at once.

@@ -5,7 +5,7 @@ mod resource;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-pub(crate) use resource::{Operation, Resource};
+pub(crate) use resource::{Denied, Operation, Resource};
 
 use super::Principal;
 
@@ -28,6 +28,11 @@ impl Access {
     /// Whether the operation is allowed. A denial is logged and counted.
     pub(crate) fn is_allowed(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.is_allowed_quietly(operation, resource)
+    }
+
+    /// As [`Access::is_allowed`], with Kafka's error for the type of resource.
+    pub(crate) fn authorize(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Denied> {
+        if self.is_allowed(operation, resource) { Ok(()) } else { Err(Denied::new(operation, resource)) }
     }
 
     /// Whether the operation is allowed, for filtering a listing. A denial is neither logged nor counted.

@@ -9,10 +9,12 @@ use pillion_wire::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
 use super::blocking;
 use super::config_resources::{
-    BROKER_LOGGER, Refusal, Resource, alter_broker, alter_topic, coded, null_value, once, resource_of, times_named,
+    BROKER_LOGGER, Refusal, Resource, alter_broker, alter_topic, authorize, coded, null_value, once, resource_of,
+    times_named,
 };
 use crate::api::dispatch::{Call, Flow};
 use crate::config::topic::TopicConfig;
+use crate::security::Operation;
 use crate::state::BrokerState;
 
 /// Changes the settings and answers once that is durable.
@@ -21,7 +23,9 @@ pub(crate) fn handle(call: Call, request: AlterConfigsRequest) -> Flow {
         let named = times_named(request.resources.iter().map(|one| (one.resource_type, one.resource_name.clone())));
         let answer = |resource: AlterConfigsResource| {
             let key = (resource.resource_type, resource.resource_name.clone());
-            let outcome = once(&named, &key).and_then(|()| alter(&call.broker, &resource, request.validate_only));
+            let outcome = once(&named, &key)
+                .and_then(|()| authorize(&call.access(), Operation::AlterConfigs, key.0, &key.1))
+                .and_then(|()| alter(&call.broker, &resource, request.validate_only));
             let (error_code, error_message) = coded(outcome);
             let (resource_type, resource_name) = key;
             AlterConfigsResourceResponse { error_code, error_message, resource_type, resource_name }

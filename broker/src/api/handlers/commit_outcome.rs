@@ -9,6 +9,7 @@ use uuid::Uuid;
 use crate::coordinator::groups::event::PartitionOffset;
 use crate::coordinator::groups::record::CommittedOffset;
 use crate::metadata::catalogue::TopicsSnapshot;
+use crate::security::{Access, Denied, Operation, Resource};
 
 /// A topic's offsets as a request brings them.
 pub(super) struct AskedTopic {
@@ -50,9 +51,19 @@ pub(super) struct TopicResult {
     pub(super) partitions: Vec<(i32, i16)>,
 }
 
-/// Puts existing partitions among the offsets to commit, and refuses the others.
+/// The outcomes of a request that is denied as a whole.
+pub(super) fn deny(asked: impl Iterator<Item = AskedTopic>, denied: Denied) -> Vec<Outcome> {
+    let outcome = |AskedTopic { name, topic_id, partitions }| {
+        let partitions = partitions.iter().map(|partition| (partition.index, Some(denied.into()))).collect();
+        Outcome { name, topic_id, partitions }
+    };
+    asked.map(outcome).collect()
+}
+
+/// Puts the existing partitions of topics that may be read among the offsets to commit, and refuses the others.
 pub(super) fn sort(
     topics: &TopicsSnapshot,
+    access: &Access,
     naming: Naming,
     expire_timestamp_ms: Option<i64>,
     asked: impl Iterator<Item = AskedTopic>,
@@ -64,9 +75,12 @@ pub(super) fn sort(
                 Naming::ByName => (topics.by_name(&name), ErrorCode::UnknownTopicOrPartition),
                 Naming::ById => (topics.by_id(&topic_id), ErrorCode::UnknownTopicId),
             };
+            let known_name = found.map(|topic| &*topic.name).or((naming == Naming::ByName).then_some(&name));
+            let denied = known_name.and_then(|name| access.authorize(Operation::Read, Resource::Topic(name)).err());
             let mut outcome = Outcome { name, topic_id, partitions: Vec::with_capacity(partitions.len()) };
             for partition in partitions {
                 let refusal = match found {
+                    _ if denied.is_some() => denied.map(ErrorCode::from),
                     None => Some(unknown),
                     Some(topic) if topic.partition(partition.index).is_none() => {
                         Some(ErrorCode::UnknownTopicOrPartition)

@@ -7,6 +7,7 @@ use pillion_wire::ErrorCode;
 
 use crate::config::topic::{TopicConfig, TopicConfigError};
 use crate::config::{DynamicConfigError, Scope, SettingsInForce};
+use crate::security::{self, Access, Operation};
 use crate::state::BrokerState;
 use crate::storage::in_words;
 use crate::storage::names::check_topic_name;
@@ -30,6 +31,17 @@ pub(super) enum Resource<'a> {
     Topic(&'a str),
     /// The broker's.
     Broker(Scope),
+}
+
+/// Authorizes DescribeConfigs or AlterConfigs on a resource. An unknown type is left to be refused as invalid.
+pub(super) fn authorize(access: &Access, operation: Operation, resource_type: i8, name: &str) -> Result<(), Refusal> {
+    let resource = match resource_type {
+        TOPIC => security::Resource::Topic(name),
+        GROUP => security::Resource::Group(name),
+        BROKER | BROKER_LOGGER | CLIENT_METRICS => security::Resource::Cluster,
+        _ => return Ok(()),
+    };
+    Ok(access.authorize(operation, resource)?)
 }
 
 /// What a resource stands for; refused where nothing of it can be changed. `names` are the settings to be changed.

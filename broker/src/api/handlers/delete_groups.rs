@@ -13,12 +13,14 @@ use pillion_wire::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 use super::gathering::Gathering;
 use crate::api::dispatch::{Call, Flow};
 use crate::coordinator::groups::action::Answer;
+use crate::security::{Operation, Resource};
 
 /// Asks each group's shard, and answers when all have.
 pub(crate) fn handle(call: Call, request: DeleteGroupsRequest) -> Flow {
     let mut seen = std::collections::HashSet::new();
     let group_ids: Vec<Arc<str>> = request.groups_names.into_iter().map(Arc::from).collect();
     let group_ids: Vec<Arc<str>> = group_ids.into_iter().filter(|group_id| seen.insert(Arc::clone(group_id))).collect();
+    let access = call.access();
     let responder = call.responder;
     let gathering = Arc::new(Gathering::new(group_ids.len(), move |results| {
         responder.answer(&DeleteGroupsResponse { throttle_time_ms: 0, results });
@@ -29,7 +31,8 @@ pub(crate) fn handle(call: Call, request: DeleteGroupsRequest) -> Flow {
             let (group_id, error_code) = (named.to_string(), error.code());
             gathering.put(position, DeletableGroupResult { group_id, error_code, error_message: None });
         };
-        match call.broker.groups.shard(&group_id) {
+        let authorized = access.authorize(Operation::Delete, Resource::Group(&group_id));
+        match authorized.map_err(ErrorCode::from).and_then(|()| call.broker.groups.shard(&group_id)) {
             Ok(shard) => {
                 let reply = move |outcome: Result<Answer, _>| match outcome {
                     Ok(Answer::DeleteGroup(error)) | Err(error) => put(error),

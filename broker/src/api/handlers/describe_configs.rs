@@ -19,11 +19,12 @@ use pillion_wire::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use broker_settings::BrokerSettings;
 pub(crate) use inherited::Inherited;
 
-use super::config_resources::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, Refusal, TOPIC, check_node};
+use super::config_resources::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, Refusal, TOPIC, authorize, check_node};
 use super::{broker_loggers, off_the_loop, waiting};
 use crate::api::dispatch::{Call, Flow};
 use crate::api::network::Responder;
 use crate::config::Layer;
+use crate::security::{Access, Operation};
 use crate::state::BrokerState;
 use crate::storage::names::check_topic_name;
 
@@ -34,24 +35,26 @@ const INLINE_MAX: usize = 8;
 
 /// Answers, off the event loop when it is much.
 pub(crate) fn handle(call: Call, request: DescribeConfigsRequest) -> Flow {
+    let access = call.access();
     if request.resources.len() > INLINE_MAX {
         return waiting(async move {
             let resources = Arc::clone(&call.resources);
             let _permit = resources.accounts.large_responses.acquire().await;
-            off_the_loop(move || describe_all(&call.broker, &request, call.responder)).await;
+            off_the_loop(move || describe_all(&call.broker, &access, &request, call.responder)).await;
         });
     }
-    describe_all(&call.broker, &request, call.responder);
+    describe_all(&call.broker, &access, &request, call.responder);
     Flow::Done
 }
 
-fn describe_all(broker: &BrokerState, request: &DescribeConfigsRequest, responder: Responder) {
+fn describe_all(broker: &BrokerState, access: &Access, request: &DescribeConfigsRequest, responder: Responder) {
     let inherited = LazyCell::new(|| Inherited::all(broker));
     let describe = |resource: &DescribeConfigsResource| {
-        let described = match resource.resource_type {
+        let authorized = authorize(access, Operation::DescribeConfigs, resource.resource_type, &resource.resource_name);
+        let described = authorized.and_then(|()| match resource.resource_type {
             TOPIC => topic(broker, &resource.resource_name, &inherited),
             _ => other(broker, resource),
-        };
+        });
         let (configs, error) = match described {
             Ok(configs) => (configs, None),
             Err(error) => (Vec::new(), Some(error)),

@@ -1,8 +1,7 @@
 //! DescribeGroups (15), versions 0 to 6: groups with their members; what these read and were given, while the group is
 //! stable.
 //!
-//! A group that does not exist is `Dead`; from version 6 on it is GROUP_ID_NOT_FOUND as well (KIP-1043). Whoever asks for
-//! the operations permitted is told of all that Kafka has for groups, for there is no authorizer.
+//! A group that does not exist is `Dead`; from version 6 on it is GROUP_ID_NOT_FOUND as well (KIP-1043).
 
 use std::collections::HashSet;
 
@@ -12,19 +11,19 @@ use pillion_wire::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
 
 use crate::api::dispatch::{Call, Flow};
 use crate::coordinator::groups::description::{GroupDescription, MemberDescription};
+use crate::security::{Operation, Resource};
 
 /// The first version that knows GROUP_ID_NOT_FOUND.
 const KNOWS_NOT_FOUND: i16 = 6;
-/// Bits of Kafka's `AclOperation` that apply to groups: READ 3, DELETE 6, DESCRIBE 8, DESCRIBE_CONFIGS 10,
-/// ALTER_CONFIGS 11.
-const ALL_OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8 | 1 << 10 | 1 << 11;
 
 /// Answers at once.
 pub(crate) fn handle(call: Call, request: DescribeGroupsRequest) -> Flow {
-    let authorized_operations = if request.include_authorized_operations { ALL_OPERATIONS } else { i32::MIN };
     let describe = |group_id: String| match describe(&call, group_id) {
-        group if group.error_code == ErrorCode::None.code() => DescribedGroup { authorized_operations, ..group },
-        failed => failed,
+        group if request.include_authorized_operations && group.error_code == ErrorCode::None.code() => {
+            let authorized_operations = call.access().authorized_operations(Resource::Group(&group.group_id));
+            DescribedGroup { authorized_operations, ..group }
+        }
+        group => group,
     };
     // A group named again is not told again: its members would make an answer a thousand times its question.
     let mut seen = HashSet::new();
@@ -33,6 +32,9 @@ pub(crate) fn handle(call: Call, request: DescribeGroupsRequest) -> Flow {
 }
 
 fn describe(call: &Call, group_id: String) -> DescribedGroup {
+    if let Err(denied) = call.authorize(Operation::Describe, Resource::Group(&group_id)) {
+        return DescribedGroup { error_code: denied.code(), group_id, ..DescribedGroup::default() };
+    }
     let found = call.broker.groups.shard(&group_id).and_then(|shard| shard.ask(|core, _| core.describe(&group_id)));
     match found {
         Ok(Some(group)) => described(group_id, group),

@@ -11,19 +11,26 @@ use pillion_wire::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use super::blocking;
 use crate::api::dispatch::{Call, Flow};
 use crate::api::network::listener::Listener;
+use crate::security::{Denied, Operation, Resource};
 
 const KEY_TYPE_GROUP: i8 = 0;
 const KEY_TYPE_TRANSACTION: i8 = 1;
+const KEY_TYPE_SHARE: i8 = 2;
 
 /// Answers at once, unless the topic is still to be made or taken over.
-pub(crate) fn handle(call: Call, request: FindCoordinatorRequest) -> Flow {
+pub(crate) fn handle(call: Call, mut request: FindCoordinatorRequest) -> Flow {
+    if call.version() < 4 {
+        request.coordinator_keys = vec![std::mem::take(&mut request.key)];
+    }
+    let denials: Vec<_> =
+        request.coordinator_keys.iter().map(|key| authorize(&call, request.key_type, key).err()).collect();
     let is_ready = match request.key_type {
         KEY_TYPE_GROUP => call.broker.groups.is_leading(),
         KEY_TYPE_TRANSACTION => call.broker.transactions.is_leading(),
         _ => true,
     };
-    if is_ready {
-        let response = respond(&call, &request, Ok(()));
+    if is_ready || denials.iter().all(Option::is_some) {
+        let response = respond(&call, &request, &denials, Ok(()));
         return call.answer(&response);
     }
     blocking(move || {
@@ -31,24 +38,41 @@ pub(crate) fn handle(call: Call, request: FindCoordinatorRequest) -> Flow {
             KEY_TYPE_TRANSACTION => call.broker.lead_transactions(),
             _ => call.broker.lead_groups(),
         };
-        let response = respond(&call, &request, led);
+        let response = respond(&call, &request, &denials, led);
         call.answer(&response);
     })
 }
 
-fn respond(call: &Call, request: &FindCoordinatorRequest, led: Result<(), ErrorCode>) -> FindCoordinatorResponse {
+fn authorize(call: &Call, key_type: i8, key: &str) -> Result<(), Denied> {
+    match key_type {
+        KEY_TYPE_GROUP => call.authorize(Operation::Describe, Resource::Group(key)),
+        KEY_TYPE_TRANSACTION => call.authorize(Operation::Describe, Resource::TransactionalId(key)),
+        KEY_TYPE_SHARE if call.version() >= 6 => call.authorize(Operation::ClusterAction, Resource::Cluster),
+        _ => Ok(()),
+    }
+}
+
+fn respond(
+    call: &Call,
+    request: &FindCoordinatorRequest,
+    denials: &[Option<Denied>],
+    led: Result<(), ErrorCode>,
+) -> FindCoordinatorResponse {
     let outcome = match request.key_type {
         KEY_TYPE_GROUP | KEY_TYPE_TRANSACTION => led.map_err(|error| {
             (error, "the coordinator's internal topic cannot be created. See the broker's log for the cause")
         }),
         _ => Err((ErrorCode::InvalidRequest, "this broker coordinates consumer groups and transactions only")),
     };
-    let coordinator = |key: &String| coordinator(key, outcome, call.broker.config.node_id, &call.session.listener);
+    let mut coordinators = request.coordinator_keys.iter().zip(denials).map(|(key, denied)| {
+        let message = denied.and_then(Denied::message).unwrap_or_default();
+        let outcome = denied.map_or(outcome, |denied| Err((denied.into(), &message)));
+        coordinator(key, outcome, call.broker.config.node_id, &call.session.listener)
+    });
     if call.version() >= 4 {
-        let coordinators = request.coordinator_keys.iter().map(coordinator).collect();
-        return FindCoordinatorResponse { coordinators, ..FindCoordinatorResponse::default() };
+        return FindCoordinatorResponse { coordinators: coordinators.collect(), ..FindCoordinatorResponse::default() };
     }
-    let Coordinator { node_id, host, port, error_code, error_message, .. } = coordinator(&request.key);
+    let Coordinator { node_id, host, port, error_code, error_message, .. } = coordinators.next().unwrap_or_default();
     FindCoordinatorResponse { error_code, error_message, node_id, host, port, ..FindCoordinatorResponse::default() }
 }
 

@@ -6,9 +6,13 @@ use pillion_wire::messages::{HeartbeatRequest, HeartbeatResponse};
 
 use crate::api::dispatch::{Call, Flow};
 use crate::coordinator::groups::event::Heartbeat;
+use crate::security::{Operation, Resource};
 
 /// Answers with where the member stands.
 pub(crate) fn handle(call: Call, request: HeartbeatRequest) -> Flow {
+    if let Err(denied) = call.authorize(Operation::Read, Resource::Group(&request.group_id)) {
+        return call.answer(&HeartbeatResponse { throttle_time_ms: 0, error_code: denied.code() });
+    }
     let heartbeat = Heartbeat {
         member_id: Arc::from(request.member_id),
         group_instance_id: request.group_instance_id.map(Arc::from),

@@ -16,6 +16,7 @@ use crate::api::dispatch::{Call, Flow};
 use crate::api::network::Responder;
 use crate::coordinator::groups::action::{Answer, JoinAnswer};
 use crate::coordinator::groups::event::{Join, MemberProtocol, WaiterId};
+use crate::security::{Operation, Resource};
 
 /// Parks the request with its group.
 pub(crate) fn handle(call: Call, request: JoinGroupRequest) -> Flow {
@@ -24,6 +25,10 @@ pub(crate) fn handle(call: Call, request: JoinGroupRequest) -> Flow {
     let client_host: Arc<str> = Arc::from(format!("/{}", call.session.peer.ip()));
     let group_id: Arc<str> = Arc::from(request.group_id.as_str());
     let member_id: Arc<str> = Arc::from(request.member_id.as_str());
+    if let Err(denied) = call.authorize(Operation::Read, Resource::Group(&group_id)) {
+        answer(call.responder, version, JoinAnswer::refusal(&Arc::from(""), denied.into()));
+        return Flow::Done;
+    }
     let mut responder = call.responder;
     // The request can wait for other clients, and its group is charged for what it keeps.
     responder.hold(Charge::default());

@@ -11,9 +11,14 @@ use crate::api::dispatch::{Call, Flow};
 use crate::api::network::Responder;
 use crate::coordinator::groups::action::Answer;
 use crate::coordinator::groups::event::{Leave, LeavingMember, WaiterId};
+use crate::security::{Operation, Resource};
 
 /// Takes the members out; answered once an emptied group is durable.
 pub(crate) fn handle(call: Call, request: LeaveGroupRequest) -> Flow {
+    if let Err(denied) = call.authorize(Operation::Read, Resource::Group(&request.group_id)) {
+        refuse(call.responder, denied.into());
+        return Flow::Done;
+    }
     let version = call.version();
     let group_id: Arc<str> = Arc::from(request.group_id);
     let responder = call.responder;

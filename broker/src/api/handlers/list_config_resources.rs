@@ -8,9 +8,13 @@ use pillion_wire::messages::{ListConfigResourcesRequest, ListConfigResourcesResp
 
 use super::config_resources::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use crate::api::dispatch::{Call, Flow};
+use crate::security::{Operation, Resource};
 
 /// Answers.
 pub(crate) fn handle(call: Call, request: ListConfigResourcesRequest) -> Flow {
+    if let Err(denied) = call.authorize(Operation::DescribeConfigs, Resource::Cluster) {
+        return call.answer(&ListConfigResourcesResponse { error_code: denied.code(), ..Default::default() });
+    }
     let every_type = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
     if !request.resource_types.iter().all(|asked| every_type.contains(asked)) {
         let error_code = ErrorCode::UnsupportedVersion.code();

@@ -11,6 +11,7 @@ use pillion_wire::messages::list_groups::ListedGroup;
 use pillion_wire::messages::{ListGroupsRequest, ListGroupsResponse};
 
 use crate::api::dispatch::{Call, Flow};
+use crate::security::{Operation, Resource};
 
 /// The one type of groups.
 const CLASSIC: &str = "classic";
@@ -37,9 +38,13 @@ fn list(call: &Call, request: &ListGroupsRequest) -> Result<Vec<ListedGroup>, Er
     if !is_wanted(&request.types_filter, CLASSIC) {
         return Ok(listed);
     }
+    let access = call.access();
+    let may_describe = |resource: Resource<'_>| access.is_allowed_quietly(Operation::Describe, resource);
+    let sees_all = may_describe(Resource::Cluster);
     for shard in call.broker.groups.shards() {
         let groups = shard.ask(|core, _| core.list())?;
         let wanted = groups.into_iter().filter(|group| is_wanted_state(group.state.name()));
+        let wanted = wanted.filter(|group| sees_all || may_describe(Resource::Group(&group.group_id)));
         listed.extend(wanted.map(|group| ListedGroup {
             group_id: group.group_id.to_string(),
             protocol_type: group.protocol_type.to_string(),

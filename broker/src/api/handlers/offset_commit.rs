@@ -11,11 +11,12 @@ use pillion_wire::messages::offset_commit::{
 };
 use pillion_wire::messages::{OffsetCommitRequest, OffsetCommitResponse};
 
-use super::commit_outcome::{AskedPartition, AskedTopic, Naming, Outcome, TopicResult, fill, sort};
+use super::commit_outcome::{AskedPartition, AskedTopic, Naming, Outcome, TopicResult, deny, fill, sort};
 use crate::api::dispatch::{Call, Flow};
 use crate::api::network::Responder;
 use crate::coordinator::groups::action::Answer;
 use crate::coordinator::groups::event::{Commit, WaiterId};
+use crate::security::{Operation, Resource};
 
 /// Commits what exists, and answers with the rest refused.
 pub(crate) fn handle(call: Call, request: OffsetCommitRequest) -> Flow {
@@ -26,7 +27,11 @@ pub(crate) fn handle(call: Call, request: OffsetCommitRequest) -> Flow {
     };
     let topics = call.broker.topics.snapshot();
     let naming = if version >= 10 { Naming::ById } else { Naming::ByName };
-    let (outcomes, offsets) = sort(&topics, naming, expire_timestamp_ms, request.topics.into_iter().map(asked_topic));
+    let (access, asked) = (call.access(), request.topics.into_iter().map(asked_topic));
+    let (outcomes, offsets) = match access.authorize(Operation::Read, Resource::Group(&request.group_id)) {
+        Ok(()) => sort(&topics, &access, naming, expire_timestamp_ms, asked),
+        Err(denied) => (deny(asked, denied), Vec::new()),
+    };
     let responder = call.responder;
     if offsets.is_empty() {
         answer(responder, outcomes, Ok(&[]));

@@ -15,23 +15,31 @@ use crate::api::dispatch::{Call, Flow};
 use crate::api::network::Responder;
 use crate::coordinator::groups::action::Answer;
 use crate::coordinator::groups::event::{DeleteOffsets, WaiterId};
+use crate::security::{Operation, Resource};
 
 /// Deletes what exists, and answers with the rest refused.
 pub(crate) fn handle(call: Call, request: OffsetDeleteRequest) -> Flow {
-    let topics = call.broker.topics.snapshot();
-    let exists =
-        |topic: &str, partition| topics.by_name(topic).is_some_and(|topic| topic.partition(partition).is_some());
-    let mut partitions: Vec<(Arc<str>, i32)> = Vec::new();
-    for topic in &request.topics {
-        let name: Arc<str> = Arc::from(topic.name.as_str());
-        let existing = topic.partitions.iter().filter(|partition| exists(&name, partition.partition_index));
-        partitions.extend(existing.map(|partition| (Arc::clone(&name), partition.partition_index)));
+    if let Err(denied) = call.authorize(Operation::Delete, Resource::Group(&request.group_id)) {
+        refuse(call.responder, denied.into());
+        return Flow::Done;
     }
-    let is_existing: Vec<bool> = request
-        .topics
-        .iter()
-        .flat_map(|topic| topic.partitions.iter().map(|partition| exists(&topic.name, partition.partition_index)))
-        .collect();
+    let topics = call.broker.topics.snapshot();
+    let (mut partitions, mut refusals) = (Vec::new(), Vec::new());
+    for asked in &request.topics {
+        let topic = call
+            .authorize(Operation::Read, Resource::Topic(&asked.name))
+            .map_err(ErrorCode::from)
+            .and_then(|()| topics.by_name(&asked.name).ok_or(ErrorCode::UnknownTopicOrPartition));
+        for index in asked.partitions.iter().map(|partition| partition.partition_index) {
+            match topic {
+                Ok(topic) if topic.partition(index).is_some() => {
+                    partitions.push((Arc::clone(&topic.name), index));
+                    refusals.push(None);
+                }
+                _ => refusals.push(Some(topic.err().unwrap_or(ErrorCode::UnknownTopicOrPartition))),
+            }
+        }
+    }
     let responder = call.responder;
     let group_id: Arc<str> = Arc::from(request.group_id);
     let shard = match call.broker.groups.shard(&group_id) {
@@ -47,7 +55,7 @@ pub(crate) fn handle(call: Call, request: OffsetDeleteRequest) -> Flow {
     };
     let asked = request.topics;
     let reply = move |outcome: Result<Answer, _>| match outcome {
-        Ok(Answer::DeleteOffsets(Ok(results))) => answer(responder, asked, &is_existing, &results),
+        Ok(Answer::DeleteOffsets(Ok(results))) => answer(responder, asked, &refusals, &results),
         Ok(Answer::DeleteOffsets(Err(error))) | Err(error) => refuse(responder, error),
         // The responder closes the connection: there is nothing true to say.
         Ok(_) => tracing::error!("OffsetDelete was answered as another request"),
@@ -57,13 +65,15 @@ pub(crate) fn handle(call: Call, request: OffsetDeleteRequest) -> Flow {
     Flow::Done
 }
 
-/// Fills in the results of those that exist, in their order.
-fn answer(responder: Responder, asked: Vec<OffsetDeleteRequestTopic>, is_existing: &[bool], results: &[ErrorCode]) {
-    let (mut is_existing, mut results) = (is_existing.iter(), results.iter());
-    let mut result = || match is_existing.next() {
-        Some(true) => results.next().copied().unwrap_or(ErrorCode::UnknownServerError),
-        _ => ErrorCode::UnknownTopicOrPartition,
-    };
+/// Fills in the results of the partitions that were not refused, in their order.
+fn answer(
+    responder: Responder,
+    asked: Vec<OffsetDeleteRequestTopic>,
+    refusals: &[Option<ErrorCode>],
+    results: &[ErrorCode],
+) {
+    let (mut refusals, mut results) = (refusals.iter().copied(), results.iter().copied());
+    let mut result = || refusals.next().flatten().or_else(|| results.next()).unwrap_or(ErrorCode::UnknownServerError);
     let mut partition =
         |partition_index| OffsetDeleteResponsePartition { partition_index, error_code: result().code() };
     let topic = |OffsetDeleteRequestTopic { name, partitions }| OffsetDeleteResponseTopic {

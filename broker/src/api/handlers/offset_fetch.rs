@@ -22,6 +22,7 @@ use crate::api::network::Responder;
 use crate::coordinator::groups::record::CommittedOffset;
 use crate::coordinator::groups::shard::GroupShard;
 use crate::metadata::catalogue::TopicsSnapshot;
+use crate::security::{Access, Operation, Resource};
 
 /// The first version that names topics by id.
 const BY_ID: i16 = 10;
@@ -37,13 +38,15 @@ pub(crate) fn handle(call: Call, request: OffsetFetchRequest) -> Flow {
     let mut seen = HashSet::new();
     let groups: Vec<_> = groups.into_iter().filter(|group| seen.insert(group.group_id.clone())).collect();
     let topics = call.broker.topics.snapshot();
+    let access = call.access();
     let responder = call.responder;
     let gathering = Arc::new(Gathering::new(groups.len(), move |groups| respond(responder, version, groups)));
     for (position, asked) in groups.into_iter().enumerate() {
-        let asked = Asked { version, is_stable, topics: Arc::clone(&topics), group: asked };
+        let asked = Asked { version, is_stable, topics: Arc::clone(&topics), access: access.clone(), group: asked };
         let gathering = Arc::clone(&gathering);
         let group_id = asked.group.group_id.clone();
-        match call.broker.groups.shard(&group_id) {
+        let authorized = access.authorize(Operation::Describe, Resource::Group(&group_id));
+        match authorized.map_err(ErrorCode::from).and_then(|()| call.broker.groups.shard(&group_id)) {
             Err(error) => gathering.put(position, asked.refused(error)),
             Ok(shard) => {
                 let asked = Arc::new(asked);
@@ -77,6 +80,7 @@ struct Asked {
     version: i16,
     is_stable: bool,
     topics: Arc<TopicsSnapshot>,
+    access: Access,
     group: OffsetFetchRequestGroup,
 }
 
@@ -104,7 +108,9 @@ impl Asked {
         } else {
             Some(asked.name.as_str())
         };
+        let is_denied = name.is_some_and(|name| !self.access.is_allowed(Operation::Describe, Resource::Topic(name)));
         let partition = |index: &i32| match name {
+            Some(_) if is_denied => failed_partition(*index, ErrorCode::TopicAuthorizationFailed),
             Some(name) => self.partition(core, name, *index, core.committed(&self.group.group_id, name, *index)),
             None => failed_partition(*index, ErrorCode::UnknownTopicId),
         };
@@ -143,6 +149,7 @@ impl Asked {
     fn everything(&self, core: &GroupShard) -> Vec<OffsetFetchResponseTopics> {
         core.all_committed(&self.group.group_id)
             .into_iter()
+            .filter(|(name, _)| self.access.is_allowed_quietly(Operation::Describe, Resource::Topic(name)))
             .filter_map(|(name, partitions)| {
                 let topic_id = self.topics.by_name(name).map(|topic| topic.id);
                 if self.version >= BY_ID && topic_id.is_none() {

@@ -12,9 +12,14 @@ use crate::api::dispatch::{Call, Flow};
 use crate::api::network::Responder;
 use crate::coordinator::groups::action::{Answer, SyncAnswer};
 use crate::coordinator::groups::event::{Sync, WaiterId};
+use crate::security::{Operation, Resource};
 
 /// Parks the request with its group.
 pub(crate) fn handle(call: Call, request: SyncGroupRequest) -> Flow {
+    if let Err(denied) = call.authorize(Operation::Read, Resource::Group(&request.group_id)) {
+        refuse(call.responder, denied.into());
+        return Flow::Done;
+    }
     let group_id: Arc<str> = Arc::from(request.group_id);
     let mut responder = call.responder;
     // The request can wait for other clients, and its group is charged for what it keeps.

@@ -16,7 +16,7 @@ use pillion_wire::messages::txn_offset_commit::{
 use pillion_wire::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 use tokio::sync::oneshot;
 
-use super::commit_outcome::{AskedPartition, AskedTopic, Naming, Outcome, TopicResult, fill, sort};
+use super::commit_outcome::{AskedPartition, AskedTopic, Naming, Outcome, TopicResult, deny, fill, sort};
 use super::waiting;
 use crate::api::dispatch::{Call, Flow};
 use crate::api::network::Responder;
@@ -24,6 +24,7 @@ use crate::coordinator::groups::action::Answer;
 use crate::coordinator::groups::coordinator::{HostedShard, OFFSETS_TOPIC};
 use crate::coordinator::groups::event::{Commit, PartitionOffset, Producer, WaiterId};
 use crate::coordinator::transactions::event::ProducerIdentity;
+use crate::security::{Operation, Resource};
 use crate::state::BrokerState;
 
 /// The first version that makes the group's partition part of the transaction.
@@ -43,7 +44,14 @@ pub(crate) fn handle(call: Call, mut request: TxnOffsetCommitRequest) -> Flow {
     let topics = call.broker.topics.snapshot();
     let naming = if version >= BY_ID { Naming::ById } else { Naming::ByName };
     let asked = std::mem::take(&mut request.topics).into_iter().map(asked_topic);
-    let (outcomes, offsets) = sort(&topics, naming, None, asked);
+    let access = call.access();
+    let authorized = access
+        .authorize(Operation::Write, Resource::TransactionalId(&request.transactional_id))
+        .and_then(|()| access.authorize(Operation::Read, Resource::Group(&request.group_id)));
+    let (outcomes, offsets) = match authorized {
+        Ok(()) => sort(&topics, &access, naming, None, asked),
+        Err(denied) => (deny(asked, denied), Vec::new()),
+    };
     let answering = Answering { responder: call.responder, version, outcomes };
     if offsets.is_empty() {
         answering.answer(Ok(&[]));

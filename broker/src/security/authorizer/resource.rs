@@ -1,5 +1,8 @@
 //! The operations and resources that a request is authorized for.
 
+use pillion_wire::ErrorCode;
+use thiserror::Error;
+
 /// Kafka's `AclOperation`, with its codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Operation {
@@ -42,5 +45,48 @@ impl Resource<'_> {
             Self::Cluster => &[Create, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite],
             Self::TransactionalId(_) => &[Write, Describe, TwoPhaseCommit],
         }
+    }
+}
+
+/// An operation that is not allowed. It does not name the resource, whose name the client may not be entitled to learn.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+#[error("{resource_type} authorization failed. The request needs an ACL that allows {operation:?}")]
+pub(crate) struct Denied {
+    error: ErrorCode,
+    resource_type: &'static str,
+    operation: Operation,
+}
+
+impl Denied {
+    pub(super) fn new(operation: Operation, resource: Resource<'_>) -> Self {
+        let (error, resource_type) = match resource {
+            Resource::Topic(_) => (ErrorCode::TopicAuthorizationFailed, "Topic"),
+            Resource::Group(_) => (ErrorCode::GroupAuthorizationFailed, "Group"),
+            Resource::Cluster => (ErrorCode::ClusterAuthorizationFailed, "Cluster"),
+            Resource::TransactionalId(_) => (ErrorCode::TransactionalIdAuthorizationFailed, "Transactional id"),
+        };
+        Self { error, resource_type, operation }
+    }
+
+    /// The error code for a response.
+    pub(crate) fn code(self) -> i16 {
+        self.error.code()
+    }
+
+    /// The error message for a response.
+    pub(crate) fn message(self) -> Option<String> {
+        Some(self.to_string())
+    }
+}
+
+impl From<Denied> for ErrorCode {
+    fn from(denied: Denied) -> Self {
+        denied.error
+    }
+}
+
+impl From<Denied> for (ErrorCode, String) {
+    fn from(denied: Denied) -> Self {
+        (denied.error, denied.to_string())
     }
 }
