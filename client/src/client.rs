@@ -137,12 +137,14 @@ impl Client {
             throttling: Arc::default(),
             cluster_id: Arc::default(),
             client_id: config.client_id.as_str().into(),
-            security: Arc::new(config.security.read()?),
+            security: Arc::new(config.security.read_in_background().await?),
             request_timeout: config.request_timeout,
             backoff: Backoff { first: config.retry_backoff, max: config.retry_backoff_max },
             tasks: TaskTracker::new(),
             cancelled: CancellationToken::new(),
         };
+        // Each bootstrap server gets only a share of the timeout, which may be too short for the first token.
+        connector.prepare_login(&config.bootstrap_servers.join(",")).await?;
         let control = Arc::new(Pool::new(connector.clone()));
         let end_unless_ready = connector.cancelled.clone().drop_guard();
         let (metadata, refresher) = Refresher::bootstrap(&config, connector.clone(), control.clone()).await?;

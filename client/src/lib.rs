@@ -31,6 +31,10 @@ mod security;
 mod transaction;
 
 pub use admin::{
+    Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResource, AclResourceType, ClientQuotas,
+    QuotaEntity, ScramMechanism, ScramUser,
+};
+pub use admin::{
     Admin, AdminError, BrokerDescription, ClusterDescription, ConfigChange, ConfigEntry, ConfigOperation,
     ConfigResource, ConfigSource, DeletedRecords, GroupDescription, GroupEpochs, GroupListing, GroupMember,
     GroupOutcome, LogDirectory, NewTopic, PartitionDescription, Reconciliation, ResourceConfigs, TopicDescription,

@@ -40,6 +40,27 @@ pub async fn post_json(url: &str, body: &str, timeout: Duration, body_bytes_max:
     send(client(None)?.post(url).header(CONTENT_TYPE, JSON).body(body.to_owned()), timeout, body_bytes_max).await
 }
 
+/// Sends a POST request with a form body and HTTP Basic authentication. An `https://` URL needs `tls`.
+///
+/// # Errors
+/// The same as [`get`].
+pub async fn post_form(
+    url: &str,
+    (username, password): (&str, &str),
+    fields: &[(&str, &str)],
+    tls: Option<ClientConfig>,
+    timeout: Duration,
+    body_bytes_max: usize,
+) -> io::Result<Response<Bytes>> {
+    const ESCAPED: &percent_encoding::AsciiSet =
+        &percent_encoding::NON_ALPHANUMERIC.remove(b'_').remove(b'-').remove(b'.');
+    let encode = |text| percent_encoding::utf8_percent_encode(text, ESCAPED);
+    let body: Vec<_> = fields.iter().map(|(name, value)| format!("{}={}", encode(name), encode(value))).collect();
+    let request = client(tls)?.post(url).basic_auth(username, Some(password)).header(ACCEPT, JSON);
+    let request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(body.join("&"));
+    send(request, timeout, body_bytes_max).await
+}
+
 /// Creates a client that reuses its connections. Without `tls` it trusts no certificate.
 pub(crate) fn client(tls: Option<ClientConfig>) -> io::Result<Client> {
     let tls = match tls {

@@ -90,7 +90,7 @@ pub struct ConnectorConfig {
     pub message_prefix: String,
     /// `bootstrap.servers`: `host:port` of one broker or more.
     pub bootstrap_servers: Vec<String>,
-    /// TLS and SASL towards them: `security.protocol` and the other keys of [`SecurityConfig::KEYS`]. Default none.
+    /// TLS and SASL towards them: `security.protocol` and the other keys of [`SecurityConfig::keys`]. Default none.
     pub security: SecurityConfig,
     /// `client.id`, by which the broker's logs and spans know the connector. Default `pillion-cdc`.
     pub client_id: String,
@@ -226,7 +226,7 @@ impl ConnectorConfig {
             "max.bytes.in.flight" => self.bytes_in_flight_max = number("max.bytes.in.flight", value)?,
             "max.row.bytes" => self.row_bytes_max = number("max.row.bytes", value)?,
             _ if TopicCreation::is_key(name) => self.topic_creation.set(name, value)?,
-            _ if SecurityConfig::KEYS.contains(&name) => self.security.set(name, value)?,
+            _ if SecurityConfig::is_key(name) => self.security.set(name, value)?,
             _ => {
                 if let Some(outcome) = self.source_options.set(name, value).or_else(|| self.kafka.set(name, value)) {
                     return outcome;

@@ -22,6 +22,18 @@ impl Admin {
         Ok(ClusterDescription { cluster_id: response.cluster_id, controller, brokers })
     }
 
+    /// The operations that this client may perform on the cluster, as Kafka's bit field: bit N stands for the
+    /// [`AclOperation`](super::AclOperation) with code N. It is 0 for a client that may not describe the cluster.
+    ///
+    /// # Errors
+    /// As [`Admin::describe_cluster`].
+    pub async fn cluster_operations(&self) -> Result<i32, AdminError> {
+        let request = DescribeClusterRequest { include_cluster_authorized_operations: true, ..Default::default() };
+        let response = self.ask(Route::Any, &request, |response| ErrorCode::from_code(response.error_code)).await?;
+        refused("DescribeCluster", "the cluster", response.error_code, response.error_message)?;
+        Ok(response.cluster_authorized_operations.max(0))
+    }
+
     /// The directories in which a broker keeps its logs, with what each partition takes.
     ///
     /// # Errors

@@ -1,5 +1,6 @@
 //! Administration: topics, settings, the cluster.
 
+mod acls;
 mod alterations;
 mod cluster;
 mod configs;
@@ -7,19 +8,24 @@ mod consumer_groups;
 mod description;
 mod error;
 mod groups;
+mod quotas;
 mod topics;
+mod users;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pillion_wire::{ErrorCode, Request};
 
+pub use acls::{Acl, AclFilter, AclOperation, AclPatternType, AclPermission, AclResource, AclResourceType};
 pub use description::{
     BrokerDescription, ClusterDescription, ConfigChange, ConfigEntry, ConfigOperation, ConfigResource, ConfigSource,
     DeletedRecords, GroupDescription, GroupEpochs, GroupListing, GroupMember, GroupOutcome, LogDirectory, NewTopic,
     PartitionDescription, Reconciliation, ResourceConfigs, TopicDescription, TopicListing, TopicOutcome,
 };
 pub use error::AdminError;
+pub use quotas::{ClientQuotas, QuotaEntity};
+pub use users::{ScramMechanism, ScramUser};
 
 use crate::client::ClientShared;
 use crate::consumer::IsolationLevel;
@@ -153,6 +159,11 @@ fn refused(api: &'static str, resource: &str, code: i16, message: Option<String>
         ErrorCode::None => Ok(()),
         code => Err(AdminError::Refused { api, resource: resource.to_owned(), code, message }),
     }
+}
+
+/// The first of the codes that calls for another attempt, if any.
+fn first_retriable(codes: impl Iterator<Item = i16>) -> ErrorCode {
+    codes.map(ErrorCode::from_code).find(|code| code.is_retriable()).unwrap_or(ErrorCode::None)
 }
 
 /// Milliseconds on the wire.

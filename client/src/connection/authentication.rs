@@ -1,5 +1,7 @@
 //! Authenticates a connection: SaslHandshake names the mechanism, SaslAuthenticate carries its tokens (KIP-43, KIP-152).
 
+use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine as _;
@@ -10,12 +12,14 @@ use pillion_wire::{ErrorCode, Request};
 use thiserror::Error;
 
 use super::{Connection, ConnectionError};
-use crate::security::{Credentials, Exchange, Hash, SaslMechanism, ScramError};
+use crate::security::{Credentials, Exchange, Hash, OAUTHBEARER, Password, SaslMechanism, ScramError, Secret, Tokens};
 
 /// From here on tokens travel in SaslAuthenticate rather than bare.
 const HANDSHAKE_OLDEST: i16 = 1;
 /// Random bytes in a nonce.
 const NONCE_BYTES: usize = 24;
+/// The most of a broker's OAUTHBEARER status that an error repeats.
+const STATUS_CHARACTERS_MAX: usize = 300;
 
 /// Why a client was not let in.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -31,16 +35,12 @@ pub enum AuthenticationError {
     /// The listener does not authenticate.
     #[error("this listener does not use SASL; set security.protocol=PLAINTEXT or SSL, or connect to a SASL listener")]
     NoSasl,
-    /// The broker does not accept name and password.
-    #[error(
-        "{mechanism} authentication as {username:?} was rejected{}; check sasl.username and sasl.password, and that \
-         the user exists for this mechanism",
-        crate::error::detail(.message)
-    )]
+    /// The broker does not accept the name and password, or the token.
+    #[error("{}", rejection(mechanism, username, message))]
     Refused {
         /// The mechanism.
         mechanism: &'static str,
-        /// The user.
+        /// The user; empty for OAUTHBEARER.
         username: String,
         /// The broker's words.
         message: Option<String>,
@@ -76,12 +76,67 @@ impl AuthenticationError {
     }
 }
 
+fn rejection(mechanism: &str, username: &str, message: &Option<String>) -> String {
+    let detail = crate::error::detail(message);
+    if mechanism == OAUTHBEARER {
+        return format!(
+            "the OAUTHBEARER token was rejected{detail}; check its issuer, audience, scope and expiry, and \
+             sasl.oauthbearer.extensions"
+        );
+    }
+    format!(
+        "{mechanism} authentication as {username:?} was rejected{detail}; check sasl.username and sasl.password, and \
+         that the user exists for this mechanism"
+    )
+}
+
+/// Everything that one authentication needs, so that it waits only for the broker.
+pub(super) enum Login<'a> {
+    Password(&'a Password),
+    Bearer { tokens: &'a Tokens, initial_response: Secret },
+}
+
+impl<'a> Login<'a> {
+    /// Fetches a token if one is needed to connect to `address`.
+    pub(super) async fn prepare(
+        credentials: &'a Credentials,
+        address: &str,
+        timeout: Duration,
+    ) -> Result<Self, ConnectionError> {
+        match credentials {
+            Credentials::Password(password) => Ok(Self::Password(password)),
+            Credentials::Bearer(tokens) => match tokens.initial_response(timeout).await {
+                Ok(initial_response) => Ok(Self::Bearer { tokens, initial_response }),
+                Err(error) => Err(ConnectionError::Connect {
+                    address: address.to_owned(),
+                    source: Arc::new(io::Error::other(error)),
+                }),
+            },
+        }
+    }
+
+    fn mechanism(&self) -> &'static str {
+        match self {
+            Self::Password(password) => password.mechanism.name(),
+            Self::Bearer { .. } => OAUTHBEARER,
+        }
+    }
+
+    fn rejected(&self, message: Option<String>) -> AuthenticationError {
+        let username = match self {
+            Self::Password(password) => password.username.clone(),
+            Self::Bearer { .. } => String::new(),
+        };
+        AuthenticationError::Refused { mechanism: self.mechanism(), username, message }
+    }
+}
+
 /// Authenticates; gives how long that holds, if not forever (KIP-368).
 pub(super) async fn authenticate(
     connection: &Connection,
-    credentials: &Credentials,
+    login: &Login<'_>,
 ) -> Result<Option<Duration>, ConnectionError> {
-    let mechanism = credentials.mechanism.name();
+    let mechanism = login.mechanism();
     let handshake = SaslHandshakeRequest { mechanism: mechanism.to_owned() };
     let response = ask(connection, HANDSHAKE_OLDEST, &handshake).await?;
     let refused = match ErrorCode::from_code(response.error_code) {
@@ -97,31 +152,60 @@ pub(super) async fn authenticate(
     if let Some(refused) = refused {
         return Err(failed(connection, refused));
     }
-    let last = match credentials.mechanism {
-        SaslMechanism::Plain => {
-            let token = format!("\0{}\0{}", credentials.username, credentials.password.expose());
-            exchange(connection, credentials, token).await?
+    let last = match login {
+        Login::Password(credentials) => match credentials.mechanism {
+            SaslMechanism::Plain => {
+                let token = format!("\0{}\0{}", credentials.username, credentials.password.expose());
+                exchange(connection, login, token).await?
+            }
+            SaslMechanism::ScramSha256 => scram(connection, credentials, Hash::sha256()).await?,
+            SaslMechanism::ScramSha512 => scram(connection, credentials, Hash::sha512()).await?,
+        },
+        Login::Bearer { tokens, initial_response } => {
+            let result = bearer(connection, login, initial_response).await;
+            if matches!(result, Err(ConnectionError::Authentication { .. })) {
+                tokens.invalidate().await;
+            }
+            result?
         }
-        SaslMechanism::ScramSha256 => scram(connection, credentials, Hash::sha256()).await?,
-        SaslMechanism::ScramSha512 => scram(connection, credentials, Hash::sha512()).await?,
     };
     let lifetime = u64::try_from(last.session_lifetime_ms).unwrap_or(0);
     Ok((lifetime > 0).then(|| Duration::from_millis(lifetime)))
 }
 
+/// A broker accepts a token with an empty response. It rejects one with a JSON status, which the client acknowledges
+/// before the exchange fails (RFC 7628, section 3.2.3).
+async fn bearer(
+    connection: &Connection,
+    login: &Login<'_>,
+    initial_response: &Secret,
+) -> Result<SaslAuthenticateResponse, ConnectionError> {
+    let response = exchange(connection, login, initial_response.expose().to_owned()).await?;
+    if response.auth_bytes.is_empty() {
+        return Ok(response);
+    }
+    if let Err(rejected @ ConnectionError::Authentication { .. }) =
+        exchange(connection, login, "\u{1}".to_owned()).await
+    {
+        return Err(rejected);
+    }
+    let status = String::from_utf8_lossy(&response.auth_bytes).chars().take(STATUS_CHARACTERS_MAX).collect();
+    Err(failed(connection, login.rejected(Some(status))))
+}
+
 async fn scram(
     connection: &Connection,
-    credentials: &Credentials,
+    credentials: &Password,
     hash: Hash,
 ) -> Result<SaslAuthenticateResponse, ConnectionError> {
-    let mechanism = credentials.mechanism.name();
+    let (login, mechanism) = (&Login::Password(credentials), credentials.mechanism.name());
     let malformed = |source| failed(connection, AuthenticationError::Scram { mechanism, source });
     // Base64 has no comma.
     let nonce = BASE64.encode(rand::random::<[u8; NONCE_BYTES]>());
     let ours = Exchange::new(hash, &credentials.username, &credentials.password, nonce);
-    let first = exchange(connection, credentials, ours.first()).await?;
+    let first = exchange(connection, login, ours.first()).await?;
     let (token, expected) = ours.answer(&first.auth_bytes).map_err(malformed)?;
-    let last = exchange(connection, credentials, token).await?;
+    let last = exchange(connection, login, token).await?;
     expected.verify(&last.auth_bytes).map_err(malformed)?;
     Ok(last)
 }
@@ -129,17 +213,14 @@ async fn scram(
 /// Sends one token and gives the answer that brings the next.
 async fn exchange(
     connection: &Connection,
-    credentials: &Credentials,
+    login: &Login<'_>,
     token: String,
 ) -> Result<SaslAuthenticateResponse, ConnectionError> {
     let response = ask(connection, 0, &SaslAuthenticateRequest { auth_bytes: Bytes::from(token) }).await?;
-    let mechanism = credentials.mechanism.name();
+    let mechanism = login.mechanism();
     match ErrorCode::from_code(response.error_code) {
         ErrorCode::None => Ok(response),
-        ErrorCode::SaslAuthenticationFailed => {
-            let (username, message) = (credentials.username.clone(), response.error_message);
-            Err(failed(connection, AuthenticationError::Refused { mechanism, username, message }))
-        }
+        ErrorCode::SaslAuthenticationFailed => Err(failed(connection, login.rejected(response.error_message))),
         ErrorCode::IllegalSaslState => Err(failed(connection, AuthenticationError::NoSasl)),
         code => Err(failed(connection, AuthenticationError::Broker { mechanism, code })),
     }

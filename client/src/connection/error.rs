@@ -8,6 +8,7 @@ use pillion_wire::{DecodeError, EncodeError, ErrorCode};
 use thiserror::Error;
 
 use super::{AuthenticationError, TlsAdvice};
+use crate::security::TokenError;
 
 /// A connection that could not be made or used.
 ///
@@ -23,7 +24,7 @@ pub enum ConnectionError {
         #[source]
         source: Arc<io::Error>,
     },
-    /// No address of the broker accepted a connection.
+    /// No address of the broker accepted a connection, or no OAuth token could be obtained for it.
     #[error("cannot connect to {address}")]
     Connect {
         /// `host:port`.
@@ -192,6 +193,10 @@ impl ConnectionError {
         match self {
             Self::Tls { advice, .. } => advice.lasts,
             Self::TlsWanted { .. } | Self::Authentication { .. } => true,
+            Self::Connect { source, .. } => source
+                .get_ref()
+                .and_then(|inner| inner.downcast_ref::<TokenError>())
+                .is_some_and(|error| error.is_permanent),
             _ => false,
         }
     }

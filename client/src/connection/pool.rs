@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+use super::authentication::Login;
 use super::cluster_id::ClusterId;
 use super::throttling::Throttling;
 use super::transport::Transport;
@@ -48,12 +49,24 @@ impl Connector {
         Box::pin(self.shake_hands(address))
     }
 
+    /// Makes sure that a current OAuth token is cached, if the client uses one.
+    pub(crate) async fn prepare_login(&self, address: &str) -> Result<(), ConnectionError> {
+        Box::pin(self.login(address)).await.map(drop)
+    }
+
+    async fn login(&self, address: &str) -> Result<Option<Login<'_>>, ConnectionError> {
+        let Some(credentials) = &self.security.credentials else { return Ok(None) };
+        Login::prepare(credentials, address, self.request_timeout).await.map(Some)
+    }
+
     async fn shake_hands(&self, address: Arc<str>) -> Result<Arc<Connection>, ConnectionError> {
+        // The token comes first, because a broker limits the time until a connection has authenticated.
+        let login = self.login(&address).await?;
         let resolved = addresses::resolve(&address, self.connect_timeout()).await?;
         let attempts: Vec<_> = resolved.into_iter().map(|one| self.clone().open(address.clone(), one)).collect();
         let (connection, close_unless_ready) = addresses::first_success(&address, attempts).await?;
-        if let Some(credentials) = &self.security.credentials {
-            let lifetime = authentication::authenticate(&connection, credentials).await?;
+        if let Some((login, credentials)) = login.zip(self.security.credentials.as_ref()) {
+            let lifetime = authentication::authenticate(&connection, &login).await?;
             if let Some(lifetime) = lifetime {
                 self.tasks.spawn(reauthentication::run(connection.clone(), credentials.clone(), lifetime));
             }

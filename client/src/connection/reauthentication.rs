@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Connection;
-use super::authentication::authenticate;
+use super::authentication::{Login, authenticate};
 use crate::security::Credentials;
 
 /// Between these parts of the lifetime, in percent, as Kafka's clients: not all of them at once.
@@ -18,12 +18,18 @@ pub(super) async fn run(connection: Arc<Connection>, credentials: Credentials, f
     let mut lifetime = Some(first_lifetime);
     while let Some(holds) = lifetime {
         let pause = holds * rand::random_range(PERCENT) / 100;
-        tokio::select! {
-            () = connection.over.cancelled() => return,
-            () = tokio::time::sleep(pause) => {}
-        }
+        // Requests continue while a new token is fetched.
+        let prepared = async {
+            tokio::time::sleep(pause).await;
+            Login::prepare(&credentials, &connection.address, connection.request_timeout).await
+        };
+        let login = match connection.over.run_until_cancelled(prepared).await {
+            Some(Ok(login)) => login,
+            Some(Err(error)) => return connection.end(error),
+            None => return,
+        };
         connection.hold();
-        match authenticate(&connection, &credentials).await {
+        match authenticate(&connection, &login).await {
             Ok(next) => lifetime = next,
             Err(error) => return connection.end(error),
         }

@@ -4,7 +4,10 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use pillion_tls::{ErrorKind, TlsError};
 use thiserror::Error;
+
+use super::SecurityConfig;
 
 /// A setting that cannot be. No variant repeats a secret.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -40,8 +43,8 @@ pub enum SecurityError {
         /// Those with which the key has an effect.
         wanted: &'static str,
     },
-    /// `sasl.jaas.config` is more than a user's name and password.
-    #[error("sasl.jaas.config: {0}; or set sasl.username and sasl.password instead")]
+    /// `sasl.jaas.config` is malformed, or has an unsupported module or option.
+    #[error("sasl.jaas.config: {0}; or set sasl.username and sasl.password, or the sasl.oauthbearer.* keys, instead")]
     Jaas(&'static str),
 }
 
@@ -80,4 +83,17 @@ pub enum CertificateError {
     /// The machine has no certificates of authorities.
     #[error("this machine has no CA certificates; set ssl.ca.location to the cluster's CA certificate (a PEM file)")]
     NoSystemCertificates,
+}
+
+impl From<TlsError> for CertificateError {
+    fn from(error: TlsError) -> Self {
+        let key = SecurityConfig::keys().find(|key| *key == error.setting).unwrap_or("ssl.ca.location");
+        let hint = ", and it is not a PKCS#12 store with one";
+        match (error.kind, error.path) {
+            (ErrorKind::Read(source), Some(path)) => Self::Read { key, path, source },
+            (ErrorKind::NoCertificate, _) => Self::NotFound { key, wanted: "certificate", hint },
+            (ErrorKind::NoPrivateKey, _) => Self::NotFound { key, wanted: "private key", hint },
+            (kind, _) => Self::Unusable { key, reason: kind.to_string() },
+        }
+    }
 }

@@ -7,19 +7,41 @@
 
 mod error;
 mod jaas;
+mod oauth;
 mod scram;
 mod secret;
 mod tls;
 
-use std::path::PathBuf;
+use std::sync::Arc;
+
+use pillion_tls::{KeyStore, Source, TrustStore};
 
 pub use error::{CertificateError, SecurityError};
+pub(crate) use oauth::{MECHANISM as OAUTHBEARER, TokenError, Tokens};
 pub use scram::ScramError;
 pub(crate) use scram::{Exchange, Hash};
 pub(crate) use secret::Secret;
 pub(crate) use tls::TlsSettings;
 
-use tls::Pem;
+use jaas::Login;
+use oauth::OAuthConfig;
+
+/// The keys beyond [`SecurityConfig::KEYS`], whose length is part of its type.
+const FURTHER_KEYS: [&str; 13] = [
+    "ssl.key.password",
+    "ssl.keystore.password",
+    "ssl.truststore.password",
+    "sasl.oauthbearer.method",
+    "sasl.oauthbearer.token.endpoint.url",
+    "sasl.oauthbearer.client.id",
+    "sasl.oauthbearer.client.secret",
+    "sasl.oauthbearer.client.credentials.client.id",
+    "sasl.oauthbearer.client.credentials.client.secret",
+    "sasl.oauthbearer.scope",
+    "sasl.oauthbearer.extensions",
+    "sasl.oauthbearer.token.command",
+    "https.ca.location",
+];
 
 /// `security.protocol`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -56,7 +78,7 @@ impl SecurityProtocol {
     }
 }
 
-/// `sasl.mechanism`.
+/// A `sasl.mechanism` that takes a user name and a password.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SaslMechanism {
     /// The password as it is: with TLS only, where others can listen.
@@ -79,18 +101,38 @@ impl SaslMechanism {
     }
 }
 
+/// Any `sasl.mechanism`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Mechanism {
+    Password(SaslMechanism),
+    OAuthBearer,
+}
+
+impl Mechanism {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Password(mechanism) => mechanism.name(),
+            Self::OAuthBearer => OAUTHBEARER,
+        }
+    }
+}
+
 /// A client's security, set key by key. Files are read when a client connects.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SecurityConfig {
     protocol: SecurityProtocol,
-    mechanism: Option<SaslMechanism>,
+    mechanism: Option<Mechanism>,
     username: Option<String>,
     password: Option<Secret>,
+    oauth: OAuthConfig,
     /// Authorities; those of the machine when there are none.
-    authorities: Option<Pem>,
+    authorities: Option<Source>,
     /// The client's own certificate with those up to its authority, and its key.
-    certificate: Option<Pem>,
-    key: Option<Pem>,
+    certificate: Option<Source>,
+    key: Option<Source>,
+    key_password: Option<Secret>,
+    key_store_password: Option<Secret>,
+    trust_store_password: Option<Secret>,
     verifies_host_name: bool,
 }
 
@@ -104,13 +146,17 @@ impl Default for SecurityConfig {
             authorities: None,
             certificate: None,
             key: None,
+            oauth: OAuthConfig::default(),
+            key_password: None,
+            key_store_password: None,
+            trust_store_password: None,
             verifies_host_name: true,
         }
     }
 }
 
 impl SecurityConfig {
-    /// Every key: Kafka's, and librdkafka's where the two differ.
+    /// The keys for PEM certificates, PLAIN and SCRAM. [`SecurityConfig::keys`] has all keys.
     pub const KEYS: [&'static str; 20] = [
         "security.protocol",
         "sasl.mechanism",
@@ -134,32 +180,47 @@ impl SecurityConfig {
         "ssl.endpoint.identification.algorithm",
     ];
 
+    /// Every key: Kafka's, and librdkafka's where the two differ.
+    pub fn keys() -> impl Iterator<Item = &'static str> {
+        Self::KEYS.into_iter().chain(FURTHER_KEYS)
+    }
+
+    /// Whether `key` is one of [`SecurityConfig::keys`].
+    #[must_use]
+    pub fn is_key(key: &str) -> bool {
+        Self::keys().any(|known| known == key)
+    }
+
     /// Whether a key's value must not be shown.
     #[must_use]
     pub fn is_secret(key: &str) -> bool {
-        matches!(key, "sasl.password" | "sasl.jaas.config" | "ssl.key.pem" | "ssl.keystore.key")
+        let is_password = Self::is_key(key) && (key.ends_with(".password") || key.ends_with(".secret"));
+        is_password
+            || matches!(key, "sasl.jaas.config" | "ssl.key.pem" | "ssl.keystore.key" | "sasl.oauthbearer.token.command")
     }
 
-    /// Sets one of [`SecurityConfig::KEYS`].
+    /// Sets one of [`SecurityConfig::keys`].
     ///
     /// # Errors
     /// [`SecurityError`] when the key is unknown or the value impossible.
     pub fn set(&mut self, key: &str, value: &str) -> Result<(), SecurityError> {
-        let Some(key) = Self::KEYS.into_iter().find(|known| *known == key) else {
+        let Some(key) = Self::keys().find(|known| *known == key) else {
             return Err(SecurityError::Unknown(key.to_owned()));
         };
-        let file = || Some(Pem::File { key, path: PathBuf::from(value) });
-        let text = || Some(Pem::Text { key, text: Secret::new(value) });
+        let file = || Some(Source::file(key, value));
+        let text = || Some(Source::inline(key, value));
+        let secret = || (!value.is_empty()).then(|| Secret::new(value));
         match key {
             "security.protocol" => self.protocol = protocol(value)?,
             "sasl.mechanism" | "sasl.mechanisms" => self.mechanism = Some(mechanism(key, value)?),
             "sasl.username" => self.username = Some(value.to_owned()),
             "sasl.password" => self.password = Some(Secret::new(value)),
-            "sasl.jaas.config" => {
-                let (username, password) = jaas::credentials(value)?;
-                self.username = Some(username);
-                self.password = Some(Secret::new(&password));
-            }
+            "sasl.jaas.config" => match jaas::parse(value)? {
+                Login::Password { username, password } => {
+                    (self.username, self.password) = (Some(username), Some(Secret::new(&password)));
+                }
+                Login::OAuth(options) => self.oauth.set_jaas_options(options)?,
+            },
             "ssl.ca.location" | "ssl.truststore.location" => self.authorities = file(),
             "ssl.ca.pem" | "ssl.truststore.certificates" => self.authorities = text(),
             "ssl.certificate.location" => self.certificate = file(),
@@ -168,14 +229,31 @@ impl SecurityConfig {
             "ssl.key.pem" | "ssl.keystore.key" => self.key = text(),
             "ssl.keystore.location" => (self.certificate, self.key) = (file(), file()),
             "ssl.endpoint.identification.algorithm" => self.verifies_host_name = verifies_host_name(value)?,
-            _ if value.eq_ignore_ascii_case("PEM") => {}
-            _ => {
-                let expected = "PEM; export a keystore's certificates with `keytool -exportcert -rfc`, or the \
-                                certificates and key of a PKCS12 file with `openssl pkcs12 -nodes`";
-                return Err(SecurityError::Value { key, value: value.to_owned(), expected });
+            "ssl.key.password" => self.key_password = secret(),
+            "ssl.keystore.password" => self.key_store_password = secret(),
+            "ssl.truststore.password" => self.trust_store_password = secret(),
+            // The format is detected from the content. Java also reads PKCS#12 files under the type JKS.
+            "ssl.keystore.type" | "ssl.truststore.type" => {
+                if !["PEM", "PKCS12", "JKS"].iter().any(|known| known.eq_ignore_ascii_case(value)) {
+                    return Err(SecurityError::Value { key, value: value.to_owned(), expected: "PEM or PKCS12" });
+                }
             }
+            _ => self.oauth.set(key, value)?,
         }
         Ok(())
+    }
+
+    /// The same TLS settings with another user's name and password. SASL is turned on if it was off.
+    #[must_use]
+    pub fn with_credentials(&self, mechanism: SaslMechanism, username: &str, password: &str) -> Self {
+        Self {
+            protocol: if self.protocol.is_tls() { SecurityProtocol::SaslSsl } else { SecurityProtocol::SaslPlaintext },
+            mechanism: Some(Mechanism::Password(mechanism)),
+            username: Some(username.to_owned()),
+            password: Some(Secret::new(password)),
+            oauth: OAuthConfig::default(),
+            ..self.clone()
+        }
     }
 
     /// `security.protocol`.
@@ -184,10 +262,25 @@ impl SecurityConfig {
         self.protocol
     }
 
-    /// `sasl.mechanism`.
+    /// `sasl.mechanism`, if it takes a password. It is `None` for OAUTHBEARER.
     #[must_use]
     pub fn mechanism(&self) -> Option<SaslMechanism> {
-        self.mechanism
+        match self.mechanism? {
+            Mechanism::Password(mechanism) => Some(mechanism),
+            Mechanism::OAuthBearer => None,
+        }
+    }
+
+    /// The user name and password of PLAIN or SCRAM, for HTTP Basic authentication at the web console.
+    #[must_use]
+    pub fn basic_credentials(&self) -> Option<(&str, &str)> {
+        self.mechanism().and(self.username.as_deref().zip(self.password.as_ref().map(Secret::expose)))
+    }
+
+    /// The registered name of `sasl.mechanism`, including OAUTHBEARER.
+    #[must_use]
+    pub fn mechanism_name(&self) -> Option<&'static str> {
+        self.mechanism.map(Mechanism::name)
     }
 
     /// Checks what can be checked without looking at files.
@@ -197,8 +290,10 @@ impl SecurityConfig {
     pub fn validate(&self) -> Result<(), Vec<SecurityError>> {
         let mut errors = Vec::new();
         let protocol = self.protocol.name();
-        if self.protocol.is_sasl() {
-            let reason = "security.protocol requires SASL; use PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512";
+        if self.protocol.is_sasl() && self.mechanism == Some(Mechanism::OAuthBearer) {
+            errors.extend(self.oauth.problems());
+        } else if self.protocol.is_sasl() {
+            let reason = "security.protocol requires SASL; use PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER";
             let mut require = |key, is_there: bool, reason| {
                 if !is_there {
                     errors.push(SecurityError::Missing { key, reason });
@@ -229,7 +324,8 @@ impl SecurityConfig {
         } else {
             let given = [&self.authorities, &self.certificate, &self.key].into_iter().flatten().next();
             let wanted = "SSL or SASL_SSL";
-            errors.extend(given.map(|pem| SecurityError::Unused { key: pem.key(), protocol, wanted }));
+            let key = given.and_then(|source| Self::keys().find(|key| *key == source.setting()));
+            errors.extend(key.map(|key| SecurityError::Unused { key, protocol, wanted }));
         }
         if errors.is_empty() { Ok(()) } else { Err(errors) }
     }
@@ -239,15 +335,49 @@ impl SecurityConfig {
     /// # Errors
     /// [`CertificateError`].
     pub(crate) fn read(&self) -> Result<Security, CertificateError> {
-        let tls = self.protocol.is_tls().then(|| {
-            let identity = self.certificate.as_ref().zip(self.key.as_ref());
-            TlsSettings::new(self.authorities.as_ref(), identity, self.verifies_host_name)
-        });
-        let credentials = self.mechanism.zip(self.username.clone().zip(self.password.clone()));
-        let credentials = credentials.filter(|_| self.protocol.is_sasl());
-        let credentials =
-            credentials.map(|(mechanism, (username, password))| Credentials { mechanism, username, password });
+        let tls = self.protocol.is_tls().then(|| self.tls_settings());
+        let credentials = match self.mechanism.filter(|_| self.protocol.is_sasl()) {
+            None => None,
+            Some(Mechanism::OAuthBearer) => self.oauth.read()?.map(|tokens| Credentials::Bearer(Arc::new(tokens))),
+            Some(Mechanism::Password(mechanism)) => {
+                let given = self.username.clone().zip(self.password.clone());
+                given.map(|(username, password)| Credentials::Password(Password { mechanism, username, password }))
+            }
+        };
         Ok(Security { protocol: self.protocol, tls: tls.transpose()?, credentials })
+    }
+
+    /// [`SecurityConfig::read`], on a blocking thread if it may read files and derive keys.
+    pub(crate) async fn read_in_background(&self) -> Result<Security, CertificateError> {
+        if !self.protocol.is_tls() && self.mechanism != Some(Mechanism::OAuthBearer) {
+            return self.read();
+        }
+        let config = self.clone();
+        let interrupted =
+            |_| CertificateError::Unusable { key: "security.protocol", reason: "loading was interrupted".to_owned() };
+        tokio::task::spawn_blocking(move || config.read()).await.map_err(interrupted)?
+    }
+
+    /// A TLS configuration with these CA certificates and this client certificate, for a service beside the brokers
+    /// such as the web console. This reads files.
+    ///
+    /// # Errors
+    /// [`CertificateError`].
+    pub fn tls_client_config(&self) -> Result<rustls::ClientConfig, CertificateError> {
+        Ok(Arc::unwrap_or_clone(self.tls_settings()?.0))
+    }
+
+    fn tls_settings(&self) -> Result<TlsSettings, CertificateError> {
+        let password = self.trust_store_password.as_ref().map(Secret::expose);
+        let authorities = self.authorities.clone().map(|source| TrustStore::new(source).with_password(password));
+        TlsSettings::new(authorities.as_ref(), self.key_store().as_ref(), self.verifies_host_name)
+    }
+
+    fn key_store(&self) -> Option<KeyStore> {
+        let (chain, key) = self.certificate.clone().zip(self.key.clone())?;
+        let store = if chain == key { KeyStore::new(chain) } else { KeyStore::from_parts(chain, key) };
+        let store = store.with_password(self.key_store_password.as_ref().map(Secret::expose));
+        Some(store.with_key_password(self.key_password.as_ref().map(Secret::expose)))
     }
 }
 
@@ -261,7 +391,14 @@ pub(crate) struct Security {
 
 /// What a client authenticates with.
 #[derive(Debug, Clone)]
-pub(crate) struct Credentials {
+pub(crate) enum Credentials {
+    Password(Password),
+    Bearer(Arc<Tokens>),
+}
+
+/// The credentials of PLAIN and SCRAM.
+#[derive(Debug, Clone)]
+pub(crate) struct Password {
     pub(crate) mechanism: SaslMechanism,
     pub(crate) username: String,
     pub(crate) password: Secret,
@@ -277,14 +414,16 @@ fn protocol(value: &str) -> Result<SecurityProtocol, SecurityError> {
     })
 }
 
-fn mechanism(key: &'static str, value: &str) -> Result<SaslMechanism, SecurityError> {
+fn mechanism(key: &'static str, value: &str) -> Result<Mechanism, SecurityError> {
     use SaslMechanism::{Plain, ScramSha256, ScramSha512};
-    let known = [Plain, ScramSha256, ScramSha512];
-    known.into_iter().find(|known| known.name().eq_ignore_ascii_case(value)).ok_or_else(|| SecurityError::Value {
-        key,
-        value: value.to_owned(),
-        expected: "PLAIN, SCRAM-SHA-256 or SCRAM-SHA-512",
-    })
+    let expected = match value.eq_ignore_ascii_case("AWS_MSK_IAM") {
+        true => "OAUTHBEARER, with an MSK IAM signer as sasl.oauthbearer.token.command",
+        false => "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER",
+    };
+    let mut known =
+        [Plain, ScramSha256, ScramSha512].map(Mechanism::Password).into_iter().chain([Mechanism::OAuthBearer]);
+    let found = known.find(|known| known.name().eq_ignore_ascii_case(value));
+    found.ok_or_else(|| SecurityError::Value { key, value: value.to_owned(), expected })
 }
 
 fn verifies_host_name(value: &str) -> Result<bool, SecurityError> {

@@ -67,6 +67,13 @@ impl Hash {
     pub(crate) fn sha512() -> Self {
         Self { digest: &digest::SHA512, hmac: hmac::HMAC_SHA512, pbkdf2: pbkdf2::PBKDF2_HMAC_SHA512 }
     }
+
+    /// RFC 5802's `SaltedPassword`.
+    pub(crate) fn salted_password(self, password: &str, salt: &[u8], rounds: NonZeroU32) -> Vec<u8> {
+        let mut salted = vec![0; self.digest.output_len()];
+        pbkdf2::derive(self.pbkdf2, rounds, salt, password.as_bytes(), &mut salted);
+        salted
+    }
 }
 
 /// An exchange that has begun.
@@ -111,8 +118,7 @@ impl<'a> Exchange<'a> {
         else {
             return Err(ScramError::Iterations(iterations));
         };
-        let mut salted = vec![0; self.hash.digest.output_len()];
-        pbkdf2::derive(self.hash.pbkdf2, rounds, &salt, self.password.expose().as_bytes(), &mut salted);
+        let salted = self.hash.salted_password(self.password.expose(), &salt, rounds);
         let salted = hmac::Key::new(self.hash.hmac, &salted);
         let client_key = hmac::sign(&salted, b"Client Key");
         let stored_key = digest::digest(self.hash.digest, client_key.as_ref());

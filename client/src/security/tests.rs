@@ -20,7 +20,7 @@ fn plaintext_needs_nothing() {
 
 #[test]
 fn every_key_is_taken() {
-    for key in SecurityConfig::KEYS {
+    for key in SecurityConfig::keys() {
         let outcome = SecurityConfig::default().set(key, "no such value");
         assert!(!matches!(outcome, Err(SecurityError::Unknown(_))), "{key}");
     }
@@ -68,7 +68,8 @@ fn impossible_values_are_refused_with_those_there_are() {
     for (key, value, expected) in [
         ("security.protocol", "TLS", "SASL_SSL"),
         ("sasl.mechanism", "GSSAPI", "SCRAM-SHA-256"),
-        ("ssl.truststore.type", "JKS", "PEM"),
+        ("sasl.mechanism", "AWS_MSK_IAM", "sasl.oauthbearer.token.command"),
+        ("ssl.truststore.type", "PKCS11", "PEM"),
         ("ssl.endpoint.identification.algorithm", "yes", "https"),
     ] {
         let error = config.set(key, value).unwrap_err().to_string();
@@ -98,4 +99,56 @@ fn files_that_do_not_hold_what_they_should_are_named() {
     };
     assert!(error("/nowhere/ca.pem").contains("ssl.ca.location: cannot read /nowhere/ca.pem"));
     assert!(error(path.to_str().unwrap()).contains("no certificate in PEM form"));
+}
+
+#[test]
+fn oauth_settings_of_java_and_of_librdkafka_are_equivalent() {
+    let common = [
+        ("security.protocol", "SASL_SSL"),
+        ("sasl.mechanism", "OAUTHBEARER"),
+        ("sasl.oauthbearer.token.endpoint.url", "https://login.example/token"),
+    ];
+    let jaas = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required clientId='c' \
+                clientSecret='s3cr3t' scope='a b' extension_logicalCluster='lkc-1' extension_identityPoolId='pool-2';";
+    let java = config(&[&common[..], &[("sasl.jaas.config", jaas)]].concat());
+    let librdkafka = [
+        ("sasl.oauthbearer.method", "OIDC"),
+        ("sasl.oauthbearer.client.id", "c"),
+        ("sasl.oauthbearer.client.secret", "s3cr3t"),
+        ("sasl.oauthbearer.scope", "a b"),
+        ("sasl.oauthbearer.extensions", "logicalCluster=lkc-1, identityPoolId=pool-2"),
+    ];
+    assert_eq!(java, config(&[&common[..], &librdkafka].concat()));
+    assert_eq!((java.validate(), java.mechanism(), java.mechanism_name()), (Ok(()), None, Some("OAUTHBEARER")));
+    assert!(!format!("{java:?}").contains("s3cr3t"));
+    assert!(problems(&common[..2])[0].contains("sasl.oauthbearer.token.command"));
+    assert_eq!(problems(&common).len(), 2);
+}
+
+#[test]
+fn malformed_oauth_settings_are_refused_without_repeating_them() {
+    for (key, value) in [
+        ("sasl.oauthbearer.token.endpoint.url", "https://me:s3cr3t@login.example/token"),
+        ("sasl.oauthbearer.token.endpoint.url", "login.example/s3cr3t"),
+        ("sasl.oauthbearer.token.endpoint.url", "file://s3cr3t"),
+        ("sasl.oauthbearer.token.command", "signer 's3cr3t"),
+        ("sasl.oauthbearer.extensions", "auth=s3cr3t"),
+        ("sasl.oauthbearer.extensions", "a=s3cr3t\u{1}b=c"),
+        ("sasl.jaas.config", "oauthbearer.OAuthBearerLoginModule required unsecuredLoginStringClaim_sub=s3cr3t;"),
+    ] {
+        let error = SecurityConfig::default().set(key, value).expect_err(value).to_string();
+        assert!(error.contains(key) && !error.contains("s3cr3t"), "{error}");
+    }
+}
+
+#[test]
+fn other_credentials_keep_the_tls_settings() {
+    let tls = [("security.protocol", "SSL"), ("ssl.ca.location", "ca.pem")];
+    let sasl = [
+        ("security.protocol", "SASL_SSL"),
+        ("sasl.mechanism", "PLAIN"),
+        ("sasl.username", "u"),
+        ("sasl.password", "p"),
+    ];
+    assert_eq!(config(&tls).with_credentials(SaslMechanism::Plain, "u", "p"), config(&[&tls[..], &sasl].concat()));
 }

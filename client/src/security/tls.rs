@@ -1,109 +1,35 @@
-//! TLS settings from PEM texts: which authorities are trusted, who the client is, whether names are checked.
+//! A client's TLS settings: the trusted CA certificates, its own certificate, and whether host names are checked.
 
 use std::fmt;
-use std::path::PathBuf;
 use std::sync::Arc;
 
+use pillion_tls::{KeyStore, TrustStore};
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
 
-use super::{CertificateError, Secret};
-
-/// Largest PEM file read: the authorities of a whole operating system take 250 KiB.
-const PEM_BYTES_MAX: u64 = 4 << 20;
-
-/// Where a PEM text is, and which setting says so.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Pem {
-    /// In a file.
-    File { key: &'static str, path: PathBuf },
-    /// In the setting itself.
-    Text { key: &'static str, text: Secret },
-}
-
-impl Pem {
-    /// The setting.
-    pub(crate) fn key(&self) -> &'static str {
-        match self {
-            Self::File { key, .. } | Self::Text { key, .. } => key,
-        }
-    }
-
-    fn read(&self) -> Result<Vec<u8>, CertificateError> {
-        match self {
-            Self::Text { text, .. } => Ok(text.expose().as_bytes().to_vec()),
-            Self::File { key, path } => {
-                let limited = || -> std::io::Result<Vec<u8>> {
-                    let mut bytes = Vec::new();
-                    let file = std::fs::File::open(path)?;
-                    std::io::Read::read_to_end(&mut std::io::Read::take(file, PEM_BYTES_MAX + 1), &mut bytes)?;
-                    if bytes.len() as u64 > PEM_BYTES_MAX {
-                        return Err(std::io::Error::other("it is larger than 4 MiB; expected a PEM file"));
-                    }
-                    Ok(bytes)
-                };
-                limited().map_err(|source| CertificateError::Read { key, path: path.clone(), source: source.into() })
-            }
-        }
-    }
-
-    fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
-        let (key, bytes) = (self.key(), self.read()?);
-        let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
-        let certificates = certificates.map_err(|error| {
-            let reason = match error {
-                // The parser would quote the line, which is a whole private key if its line breaks were lost.
-                rustls::pki_types::pem::Error::IllegalSectionStart { .. } => {
-                    "a BEGIN line is malformed; each must end with a line break".to_owned()
-                }
-                other => other.to_string(),
-            };
-            CertificateError::Unusable { key, reason }
-        })?;
-        if certificates.is_empty() {
-            let hint = "; export a keystore's certificates as PEM with `keytool -exportcert -rfc`";
-            return Err(CertificateError::NotFound { key, wanted: "certificate", hint });
-        }
-        Ok(certificates)
-    }
-
-    fn private_key(&self) -> Result<PrivateKeyDer<'static>, CertificateError> {
-        let bytes = self.read()?;
-        PrivateKeyDer::from_pem_slice(&bytes).map_err(|_| {
-            let marker = b"ENCRYPTED";
-            let is_encrypted = bytes.windows(marker.len()).any(|part| part == marker);
-            let hint = if is_encrypted {
-                "; the key is encrypted: decrypt it with `openssl pkey -in … -out …`"
-            } else {
-                ""
-            };
-            CertificateError::NotFound { key: self.key(), wanted: "private key", hint }
-        })
-    }
-}
+use super::CertificateError;
 
 /// What a TLS session is begun with.
 #[derive(Clone)]
 pub(crate) struct TlsSettings(pub(crate) Arc<ClientConfig>);
 
 impl TlsSettings {
-    /// Reads what the settings name; `identity` is a certificate with its key.
+    /// Reads the stores. Without `authorities` the system's CA certificates are trusted.
     ///
     /// # Errors
     /// [`CertificateError`].
     pub(crate) fn new(
-        authorities: Option<&Pem>,
-        identity: Option<(&Pem, &Pem)>,
+        authorities: Option<&TrustStore>,
+        identity: Option<&KeyStore>,
         verifies_host_name: bool,
     ) -> Result<Self, CertificateError> {
         let provider = Arc::new(ring::default_provider());
         let roots = Arc::new(roots(authorities)?);
         let versions = ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions();
-        let key = authorities.map_or("ssl.ca.location", Pem::key);
+        let key = "ssl.ca.location";
         let unusable = |error: &dyn fmt::Display| CertificateError::Unusable { key, reason: error.to_string() };
         let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider.clone())
             .build()
@@ -116,12 +42,7 @@ impl TlsSettings {
         };
         let config = match identity {
             None => builder.with_no_client_auth(),
-            Some((certificate, key)) => {
-                let chain = certificate.certificates()?;
-                builder
-                    .with_client_auth_cert(chain, key.private_key()?)
-                    .map_err(|error| CertificateError::Unusable { key: certificate.key(), reason: error.to_string() })?
-            }
+            Some(store) => builder.with_client_cert_resolver(store.load()?.resolver()),
         };
         Ok(Self(Arc::new(config)))
     }
@@ -133,24 +54,13 @@ impl fmt::Debug for TlsSettings {
     }
 }
 
-fn roots(authorities: Option<&Pem>) -> Result<RootCertStore, CertificateError> {
-    let mut roots = RootCertStore::empty();
-    match authorities {
-        Some(pem) => {
-            for certificate in pem.certificates()? {
-                roots
-                    .add(certificate)
-                    .map_err(|error| CertificateError::Unusable { key: pem.key(), reason: error.to_string() })?;
-            }
-        }
-        None => {
-            roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-            if roots.is_empty() {
-                return Err(CertificateError::NoSystemCertificates);
-            }
-        }
+fn roots(authorities: Option<&TrustStore>) -> Result<RootCertStore, CertificateError> {
+    if let Some(store) = authorities {
+        return Ok(store.load()?);
     }
-    Ok(roots)
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    if roots.is_empty() { Err(CertificateError::NoSystemCertificates) } else { Ok(roots) }
 }
 
 /// Verifies everything about a certificate but the host it is for (`ssl.endpoint.identification.algorithm=none`).

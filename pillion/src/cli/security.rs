@@ -45,7 +45,7 @@ impl SecurityFlags {
         for (key, value) in self.file_settings()?.iter().filter(|(key, _)| key != BOOTSTRAP_SERVERS) {
             set(&mut security, key, value, &origin)?;
         }
-        for key in SecurityConfig::KEYS {
+        for key in SecurityConfig::keys() {
             let name = environment_name(key);
             let Some(value) = std::env::var_os(&name) else { continue };
             let Some(value) = value.to_str() else { bail!("{name} is not UTF-8; save the env file as UTF-8") };
@@ -66,7 +66,7 @@ impl SecurityFlags {
     pub(super) fn file_settings(&self) -> Result<Vec<(String, String)>> {
         let Some(path) = &self.command_config else { return Ok(Vec::new()) };
         let mut properties = read_properties(path).map_err(anyhow::Error::msg)?;
-        properties.retain(|(key, _)| key == BOOTSTRAP_SERVERS || SecurityConfig::KEYS.contains(&key.as_str()));
+        properties.retain(|(key, _)| key == BOOTSTRAP_SERVERS || SecurityConfig::is_key(key));
         Ok(properties)
     }
 
@@ -76,7 +76,7 @@ impl SecurityFlags {
             let Some((key, value)) = property.split_once('=') else { bail!("-X: expected KEY=VALUE") };
             let (key, value) = (key.trim(), value.trim());
             let fix = match key {
-                _ if SecurityConfig::KEYS.contains(&key) => return Ok((key.to_owned(), value.to_owned())),
+                _ if SecurityConfig::is_key(key) => return Ok((key.to_owned(), value.to_owned())),
                 "brokers" | BOOTSTRAP_SERVERS | "metadata.broker.list" => "use -b HOST:PORT",
                 "user" => "use -X sasl.username=NAME",
                 "pass" => "use -X sasl.password=PASSWORD",

@@ -162,7 +162,7 @@ async fn a_key_that_would_change_the_output_is_refused_by_name() {
         "database.sslkey=client.pk8",
         "database.sslpassword=invented-secret",
         "producer.override.partitioner.class=a.B",
-        "producer.override.ssl.truststore.password=invented-secret",
+        "producer.override.ssl.engine.factory.class=invented-secret",
         "producer.override.sasl.kerberos.service.name=kafka",
         "transforms=",
         "transforms.route.route.by.feild=kind",

@@ -1,4 +1,11 @@
-use super::credentials;
+use super::{Login, SecurityError, parse};
+
+fn credentials(text: &str) -> Result<(String, String), SecurityError> {
+    match parse(text)? {
+        Login::Password { username, password } => Ok((username, password)),
+        Login::OAuth(_) => panic!("{text} is not for OAUTHBEARER"),
+    }
+}
 
 #[test]
 fn user_and_password_are_read() {

@@ -183,6 +183,7 @@ impl Profiles {
             // The password may come from the environment later.
             security.set("sasl.password", HIDDEN)?;
         }
+        security.set("sasl.oauthbearer.client.secret", HIDDEN)?;
         security::validate(&security)
     }
 }
@@ -251,7 +252,10 @@ impl Profile {
 
 /// Whether setting `key` makes `other` obsolete.
 fn replaces(key: &str, other: &str) -> bool {
-    const SYNONYMS: [&[&str]; 4] = [
+    const SYNONYMS: [&[&str]; 7] = [
+        &["sasl.oauthbearer.client.id", "sasl.oauthbearer.client.credentials.client.id"],
+        &["sasl.oauthbearer.client.secret", "sasl.oauthbearer.client.credentials.client.secret"],
+        &["sasl.oauthbearer.token.command", "sasl.oauthbearer.token.endpoint.url"],
         &["sasl.mechanism", "sasl.mechanisms"],
         &["ssl.ca.location", "ssl.ca.pem", "ssl.truststore.location", "ssl.truststore.certificates"],
         &["ssl.certificate.location", "ssl.certificate.pem", "ssl.keystore.certificate.chain", "ssl.keystore.location"],
@@ -262,7 +266,7 @@ fn replaces(key: &str, other: &str) -> bool {
 }
 
 fn known(key: &str) -> Result<&'static str> {
-    SecurityConfig::KEYS.into_iter().chain([BOOTSTRAP_SERVERS]).find(|known| *known == key).with_context(|| {
+    SecurityConfig::keys().chain([BOOTSTRAP_SERVERS]).find(|known| *known == key).with_context(|| {
         let key = if redaction::is_printable_key(key, true) { key } else { "a key" };
         format!("{key} is not a setting of a profile; use {BOOTSTRAP_SERVERS}, security.protocol, sasl.* or ssl.*")
     })

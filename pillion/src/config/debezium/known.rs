@@ -80,8 +80,14 @@ const REFUSED: &[(&str, &[&str], &str)] = &[
     ),
     ("producer.override.partitioner.ignore.keys", &["false"], PARTITIONS),
     ("producer.override.interceptor.classes", &[], PLUGINS),
-    ("producer.override.sasl.*.class", &[], "pillion authenticates with PLAIN, SCRAM or a client certificate only"),
-    ("producer.override.ssl.*.password", &[], PEM),
+    (
+        "producer.override.sasl.*.class",
+        &[
+            "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler",
+            "org.apache.kafka.common.security.oauthbearer.secured.OAuthBearerLoginCallbackHandler",
+        ],
+        "pillion runs no Java classes; use PLAIN, SCRAM, a client certificate or the sasl.oauthbearer.* keys",
+    ),
     (
         "producer.override.*.serializer",
         &[

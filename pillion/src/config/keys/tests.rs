@@ -36,7 +36,7 @@ fn the_connector_knows_every_key_listed_for_it() {
         );
     }
     let security: Vec<&str> = security::KEYS.iter().map(|key| key.name).collect();
-    assert_eq!(security, SecurityConfig::KEYS);
+    assert_eq!(security, SecurityConfig::keys().collect::<Vec<_>>());
 }
 
 #[test]
