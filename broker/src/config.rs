@@ -23,6 +23,7 @@ use std::time::Duration;
 
 use thiserror::Error;
 
+pub use authentication::SecurityProtocol;
 pub(crate) use dynamic::{DynamicConfigError, Layer, Scope, Settings, SettingsInForce};
 pub(crate) use limits::{FULL_BATCH_BYTES, Limits, PARTITION_BYTES, RequestLimits};
 pub(crate) use log_config::LogConfig;
@@ -211,6 +212,9 @@ impl BrokerConfig {
     /// # Errors
     /// [`ConfigError`] when the key is not known or the value not of its kind.
     pub fn set(&mut self, key: &str, value: &str) -> Result<(), ConfigError> {
+        if let Some(outcome) = self.authentication.set(key, value) {
+            return outcome;
+        }
         let known = table().find(|setting| setting.key == key);
         let setting = known.ok_or_else(|| ConfigError::UnknownKey { key: key.to_owned(), nearest: nearest(key) })?;
         setting.take(self, value)?;
@@ -242,7 +246,7 @@ impl BrokerConfig {
     /// The memory budget: `memory.budget.bytes`, or by default a share of the cgroup's memory limit.
     #[must_use]
     pub fn memory_budget(&self) -> MemoryBudget {
-        self.memory_budget.resolve()
+        self.memory_budget.resolve().with_security(self)
     }
 
     /// What holds for a topic that does not say otherwise.
@@ -256,7 +260,7 @@ impl BrokerConfig {
 pub struct SettingDescription {
     /// Its name.
     pub key: &'static str,
-    /// What its values are: boolean, text, int, short, long, double, list.
+    /// What its values are: boolean, text, int, short, long, double, list, password.
     pub kind: &'static str,
     /// What values it takes, for a person.
     pub expected: &'static str,
@@ -294,7 +298,7 @@ pub enum ConfigError {
 /// Every row: the broker's own, then what concerns logs and topics.
 pub(crate) fn table() -> impl Iterator<Item = &'static Setting> {
     let groups = consumer_groups::SETTINGS.iter().chain(share_groups::SETTINGS);
-    SETTINGS.iter().chain(LOG_SETTINGS).chain(groups).chain(authentication::SETTINGS).chain(authorization::SETTINGS)
+    SETTINGS.iter().chain(LOG_SETTINGS).chain(groups).chain(authorization::SETTINGS)
 }
 
 /// The row of a key, be it one that is only kept.

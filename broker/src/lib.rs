@@ -25,7 +25,8 @@ mod state;
 mod storage;
 
 pub use config::{
-    BrokerConfig, BrokerSpanMode, ConfigError, Durability, ListenerConfig, MemoryBudget, MemoryPool, SettingDescription,
+    BrokerConfig, BrokerSpanMode, ConfigError, Durability, ListenerConfig, MemoryBudget, MemoryPool, SecurityProtocol,
+    SettingDescription,
 };
 pub use metadata::catalogue::CatalogueError;
 pub use metrics::{

@@ -170,6 +170,8 @@ impl SettingsInForce {
         next.start = start.clone();
         next.start.data_directory.clone_from(&self.start.data_directory);
         next.start.listeners.clone_from(&self.start.listeners);
+        next.start.authentication.clone_from(&self.start.authentication);
+        held_back.extend(self.start.authentication.differences(&start.authentication));
         for setting in super::table().filter(|setting| !setting.is_dynamic()) {
             let before = (setting.show)(&self.start);
             if (setting.show)(start) == before {
@@ -237,7 +239,9 @@ fn check_keys<'a>(keys: impl Iterator<Item = &'a str> + Clone) -> Result<(), Dyn
         match setting(key) {
             Some(setting) if setting.is_dynamic() => {}
             Some(_) => read_only.push(key.to_owned()),
-            None if super::FIXED_KEYS.contains(&key) => read_only.push(key.to_owned()),
+            None if super::FIXED_KEYS.contains(&key) || BrokerConfig::is_security_key(key) => {
+                read_only.push(key.to_owned())
+            }
             None => return Err(ConfigError::UnknownKey { key: key.to_owned(), nearest: super::nearest(key) }.into()),
         }
     }

@@ -2,6 +2,7 @@
 //!
 //! A derived limit only ever lowers a default, and an explicit setting takes precedence over it.
 
+use super::memory::{LOGIN_PERCENT, TLS_BUFFER_PERCENT};
 use super::{BrokerConfig, Layer, MemoryBudget, MemoryPool, SettingsInForce, setting};
 
 /// The memory of a partition that is written to, with one segment and one producer.
@@ -19,6 +20,10 @@ pub(crate) const FULL_BATCH_BYTES: usize = (1 << 20) + (64 << 10);
 const TOPICS_PERCENT: usize = 70;
 /// The memory allowed for each partition of an explicit `max.partitions`, which leaves room for topic settings.
 const EXPLICIT_PARTITION_BYTES: usize = 16 << 10;
+/// The memory of connections that have not authenticated yet, without a budget.
+const LOGIN_BYTES_MAX: usize = 64 << 20;
+/// The memory of SCRAM credentials without a budget. With one, it is 1 % of the budget.
+const CREDENTIAL_BYTES_MAX: usize = 64 << 20;
 
 /// The limits of one broker. `None` means no limit.
 #[derive(Debug, Clone)]
@@ -34,6 +39,12 @@ pub(crate) struct Limits {
     pub(crate) partitions: Option<usize>,
     /// The memory of all groups and transactional ids.
     pub(crate) coordinator_bytes: Option<usize>,
+    /// The memory of TLS handshakes and large SASL messages of connections that have not authenticated yet.
+    pub(crate) login_bytes: usize,
+    /// The memory of TLS records that have been read and not yet processed.
+    pub(crate) tls_buffer_bytes: Option<usize>,
+    /// The memory of SCRAM credentials.
+    pub(crate) credential_bytes: usize,
 }
 
 /// The division of [`MemoryPool::Requests`].
@@ -79,6 +90,9 @@ impl Limits {
             topic_bytes: budget.pool(MemoryPool::Topics).map(|pool| (pool / 100 * TOPICS_PERCENT).max(for_explicit)),
             partitions: config.partitions_max,
             coordinator_bytes: budget.pool(MemoryPool::Coordinators),
+            login_bytes: budget.share(LOGIN_PERCENT).unwrap_or(usize::MAX).min(LOGIN_BYTES_MAX),
+            tls_buffer_bytes: budget.share(TLS_BUFFER_PERCENT),
+            credential_bytes: budget.share(1).unwrap_or(usize::MAX).min(CREDENTIAL_BYTES_MAX),
         }
     }
 

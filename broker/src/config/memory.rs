@@ -5,12 +5,22 @@
 
 mod cgroup;
 
+use super::{BrokerConfig, SecurityProtocol};
+
 /// Percentage of the cgroup's memory limit that becomes the default budget. The rest is left for code, stacks, allocator
 /// overhead, kernel memory, the page cache and connectors in the same process.
 const LIMIT_PERCENT: u64 = 60;
 
 /// The smallest budget, which still has room for a full batch of 1 MiB in every pool that needs one.
 pub(super) const BUDGET_BYTES_MIN: u64 = 8 << 20;
+
+/// Percentage of the budget for connections that have not authenticated yet, if a listener is secured.
+pub(super) const LOGIN_PERCENT: u64 = 3;
+/// Percentage of the budget for the read buffers of TLS connections.
+pub(super) const TLS_BUFFER_PERCENT: u64 = 3;
+/// Percentage of the budget for TLS session state: 4 KiB for each connection that the request pool allows, the session
+/// cache, and the buffers that records are encrypted and decrypted in.
+const TLS_SESSION_PERCENT: u64 = 12;
 
 /// The value of `memory.budget.bytes`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -43,8 +53,8 @@ impl BudgetSetting {
     pub(super) fn resolve(self) -> MemoryBudget {
         match self {
             Self::Auto => MemoryBudget::detect(),
-            Self::Unlimited => MemoryBudget { bytes: None },
-            Self::Bytes(bytes) => MemoryBudget { bytes: Some(bytes) },
+            Self::Unlimited => MemoryBudget::of(None),
+            Self::Bytes(bytes) => MemoryBudget::of(Some(bytes)),
         }
     }
 }
@@ -84,6 +94,8 @@ impl MemoryPool {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MemoryBudget {
     bytes: Option<u64>,
+    /// The percentage that secured listeners take. Every pool but [`MemoryPool::Requests`] shrinks to make room.
+    security_percent: u64,
 }
 
 impl MemoryBudget {
@@ -93,7 +105,28 @@ impl MemoryBudget {
     /// The default budget: a share of the memory limit of this process's cgroup, or none without a limit.
     #[must_use]
     pub fn detect() -> Self {
-        Self { bytes: cgroup::memory_limit().map(|limit| (limit / 100 * LIMIT_PERCENT).max(BUDGET_BYTES_MIN)) }
+        Self::of(cgroup::memory_limit().map(|limit| (limit / 100 * LIMIT_PERCENT).max(BUDGET_BYTES_MIN)))
+    }
+
+    fn of(bytes: Option<u64>) -> Self {
+        Self { bytes, security_percent: 0 }
+    }
+
+    /// Sets aside the memory that a configuration's secured listeners need.
+    pub(super) fn with_security(self, config: &BrokerConfig) -> Self {
+        let security_percent = if config.has_listener(SecurityProtocol::uses_tls) {
+            LOGIN_PERCENT + TLS_BUFFER_PERCENT + TLS_SESSION_PERCENT
+        } else if config.has_listener(SecurityProtocol::uses_sasl) {
+            LOGIN_PERCENT
+        } else {
+            0
+        };
+        Self { security_percent, ..self }
+    }
+
+    /// A percentage of the whole budget in bytes; `None` if there is no budget.
+    pub(super) fn share(self, percent: u64) -> Option<usize> {
+        self.bytes.map(|bytes| usize::try_from(bytes / 100 * percent).unwrap_or(usize::MAX))
     }
 
     /// The whole budget in bytes; `None` if there is none.
@@ -105,6 +138,11 @@ impl MemoryBudget {
     /// The size of a pool in bytes; `None` if there is no budget.
     #[must_use]
     pub fn pool(self, pool: MemoryPool) -> Option<usize> {
-        self.bytes.map(|bytes| usize::try_from(bytes / 100 * pool.percent()).unwrap_or(usize::MAX))
+        let bytes = self.share(pool.percent())?;
+        if pool == MemoryPool::Requests {
+            return Some(bytes);
+        }
+        let others = (100 - MemoryPool::Requests.percent()) as usize;
+        Some(bytes - bytes / others * self.security_percent as usize)
     }
 }

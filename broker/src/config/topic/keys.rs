@@ -25,6 +25,8 @@ pub(crate) enum ConfigKind {
     Double = 6,
     /// Texts with commas between them.
     List = 7,
+    /// Text that is never shown.
+    Password = 9,
 }
 
 impl ConfigKind {
@@ -33,6 +35,7 @@ impl ConfigKind {
         match self {
             Self::Boolean => "boolean",
             Self::Text => "text",
+            Self::Password => "password",
             Self::Int => "int",
             Self::Short => "short",
             Self::Long => "long",

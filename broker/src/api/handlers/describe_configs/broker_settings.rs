@@ -5,6 +5,7 @@ use std::sync::Arc;
 use pillion_wire::messages::describe_configs::{DescribeConfigsResourceResult, DescribeConfigsSynonym};
 
 use super::{source, synonym};
+use crate::config::authentication::SecurityKey;
 use crate::config::topic::{ConfigKind, TopicConfigKey};
 use crate::config::{
     BrokerConfig, FIXED_KEYS, Layer, ListenerConfig, Scope, Setting, SettingsInForce, kept, setting, table,
@@ -34,7 +35,34 @@ impl BrokerSettings {
             [Scope::ThisBroker, Scope::EveryBroker].iter().any(|scope| self.0.entries(*scope).contains_key(setting.key))
         };
         let fixed = FIXED_KEYS.iter().map(|key| self.fixed(key));
-        fixed.chain(table().chain(kept().filter(is_set)).map(|setting| self.one(setting))).collect()
+        let rows = table().chain(kept().filter(is_set)).map(|setting| self.one(setting));
+        fixed.chain(rows).chain(self.security()).collect()
+    }
+
+    /// The TLS and SASL settings. A secret is marked as sensitive, and has no value.
+    fn security(&self) -> impl Iterator<Item = DescribeConfigsResourceResult> {
+        let settings = &self.0.config().authentication;
+        let given = settings.given().map(|(key, row, value)| (key, row, value, Layer::Start));
+        let default = |row: &SecurityKey| Some(row.default).filter(|value| !value.is_empty());
+        let defaults = settings.defaults().map(move |row| (row.name, row, default(row), Layer::BuiltIn));
+        given.chain(defaults).map(|(key, row, value, layer)| {
+            let (name, value) = (key.to_owned(), value.map(str::to_owned));
+            let own = (layer == Layer::Start || value.is_some()).then(|| DescribeConfigsSynonym {
+                name: name.clone(),
+                value: value.clone(),
+                source: source(layer),
+            });
+            DescribeConfigsResourceResult {
+                name,
+                value,
+                read_only: true,
+                is_sensitive: row.is_secret(),
+                config_source: source(layer),
+                synonyms: own.into_iter().collect(),
+                config_type: row.kind() as i8,
+                documentation: Some(row.documentation.to_owned()),
+            }
+        })
     }
 
     /// What was set for every broker while they run.
