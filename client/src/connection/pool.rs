@@ -39,19 +39,21 @@ pub(crate) struct Connector {
     pub(crate) cancelled: CancellationToken,
 }
 
-type Connecting<'a> = Pin<Box<dyn Future<Output = Result<Arc<Connection>, ConnectionError>> + Send + 'a>>;
+type Boxed<'a, T> = Pin<Box<dyn Future<Output = Result<T, ConnectionError>> + Send + 'a>>;
 
 impl Connector {
     /// Connects to `host:port`, learns the broker's versions, and authenticates where that is wanted.
     ///
     /// Boxed: every request may have to connect, and would carry the handshakes' state and code along.
-    pub(crate) fn connect(&self, address: Arc<str>) -> Connecting<'_> {
+    pub(crate) fn connect(&self, address: Arc<str>) -> Boxed<'_, Arc<Connection>> {
         Box::pin(self.shake_hands(address))
     }
 
     /// Makes sure that a current OAuth token is cached, if the client uses one.
-    pub(crate) async fn prepare_login(&self, address: &str) -> Result<(), ConnectionError> {
-        Box::pin(self.login(address)).await.map(drop)
+    ///
+    /// The future's type is erased, because the HTTP client's would exceed the recursion limit of calling crates.
+    pub(crate) fn prepare_login<'a>(&'a self, address: &'a str) -> Boxed<'a, ()> {
+        Box::pin(async move { self.login(address).await.map(drop) })
     }
 
     async fn login(&self, address: &str) -> Result<Option<Login<'_>>, ConnectionError> {
