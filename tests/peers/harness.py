@@ -1,10 +1,14 @@
 """Processes for the Python tests: start them with a log file, wait for conditions, and stop them by process id."""
 
 import os
+import shutil
 import signal
 import socket
 import subprocess
+import sys
+import tempfile
 import time
+from contextlib import contextmanager
 from pathlib import Path
 
 KAFKA = Path(__file__).resolve().parent / "kafka.sh"
@@ -12,6 +16,19 @@ KAFKA = Path(__file__).resolve().parent / "kafka.sh"
 
 class Failed(Exception):
     """A test failure, described for the person who runs the test."""
+
+
+@contextmanager
+def scratch_folder():
+    """A folder for one test run. A failure ends the program, and leaves the folder with its logs."""
+    folder = Path(tempfile.mkdtemp(prefix="pillion-test-"))
+    # PostgreSQL may run as another user.
+    folder.chmod(0o755)
+    try:
+        yield folder
+    except Failed as failure:
+        sys.exit(f"failed: {failure}\nThe logs are in {folder}.")
+    shutil.rmtree(folder)
 
 
 def free_ports(count):
@@ -126,18 +143,18 @@ class Broker(Program):
             return probe.connect_ex(("127.0.0.1", self.port)) == 0
 
 
-def pillion_broker(pillion, folder, settings=None, host="127.0.0.1", port=None):
+def pillion_broker(pillion, folder, settings=None, host="127.0.0.1", port=None, protocol="PLAINTEXT"):
     """Starts pillion's broker with its data in `folder`/data. It advertises `host`."""
     port = port or free_ports(1)[0]
     command = [pillion, "broker", "--data-dir", f"{folder}/data"]
-    command += ["--listener", f"PLAINTEXT://127.0.0.1:{port}={host}:{port}"]
+    command += ["--listener", f"{protocol}://127.0.0.1:{port}={host}:{port}"]
     # How full the machine's disk is must not affect a test.
     for key, value in {"log.min.free.bytes": 0, **(settings or {})}.items():
         command += ["--set", f"{key}={value}"]
     return Broker("pillion's broker", command, folder, host, port)
 
 
-def kafka_broker(folder, settings=None, host="127.0.0.1", port=None):
+def kafka_broker(folder, settings=None, host="127.0.0.1", port=None, protocol="PLAINTEXT"):
     """Starts one node of Apache Kafka, like `pillion_broker`. `folder`/data must not exist yet."""
     free, controller = free_ports(2)
     port = port or free
@@ -146,9 +163,10 @@ def kafka_broker(folder, settings=None, host="127.0.0.1", port=None):
         "process.roles": "broker,controller",
         "controller.quorum.voters": f"{settings['node.id']}@127.0.0.1:{controller}",
         "controller.listener.names": "CONTROLLER",
-        "listeners": f"PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}",
-        "advertised.listeners": f"PLAINTEXT://{host}:{port}",
-        "listener.security.protocol.map": "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT",
+        "listeners": f"{protocol}://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}",
+        "advertised.listeners": f"{protocol}://{host}:{port}",
+        "inter.broker.listener.name": protocol,
+        "listener.security.protocol.map": f"CONTROLLER:PLAINTEXT,{protocol}:{protocol}",
         "log.dirs": f"{folder}/data",
         "offsets.topic.replication.factor": 1,
         "transaction.state.log.replication.factor": 1,
@@ -162,3 +180,11 @@ def kafka_broker(folder, settings=None, host="127.0.0.1", port=None):
     # Any cluster id will do. The first call may have to fetch Kafka.
     run([KAFKA, "kafka.tools.StorageTool", "format", "-t", "MkU3OEVBNTcwNTJENDM2Qk", "-c", path], seconds=900)
     return Broker("Apache Kafka", [KAFKA, "kafka.Kafka", path], folder, host, port, {"KAFKA_HEAP_OPTS": "-Xmx1G"})
+
+
+def any_broker(program, folder, settings=None, **listener):
+    """Starts Apache Kafka if `program` is None, and otherwise that pillion."""
+    Path(folder).mkdir(parents=True, exist_ok=True)
+    if program is None:
+        return kafka_broker(folder, settings, **listener)
+    return pillion_broker(Path(program).resolve(), folder, settings, **listener)
