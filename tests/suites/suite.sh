@@ -21,6 +21,7 @@ describe() {
     librdkafka) echo "librdkafka 2.12.1 tests/ out of crate rdkafka-sys 4.10.0 (C/C++)" ;;
     librdkafka-noautocreate) echo "its tests for a broker with auto.create.topics.enable=false" ;;
     franz-go) echo "franz-go v1.22.3 pkg/kgo (Go)" ;;
+    franz-go-sasl-ssl) echo "the same over SASL_SSL, as a SCRAM-SHA-512 user with ACLs" ;;
     kafka-python) echo "kafka-python 3.0.12 test/integration (Python)" ;;
     rdkafka) echo "crate rdkafka 0.39.0 tests/ (Rust over librdkafka)" ;;
     rskafka) echo "crate rskafka 0.6.0 tests/ (pure Rust)" ;;
@@ -87,13 +88,15 @@ install_librdkafka() {
 
 # Some tests run Kafka's own tools, or compile a Java producer. They expect the layout of a Kafka download.
 kafka_layout() {
-  mkdir -p "$dir/kafka/bin"
-  ln -sfn "$("$peers/fetch.sh" kafka)/libs" "$dir/kafka/libs"
+  kafka=$(mktemp -d)
+  trap 'rm -rf "$kafka"' EXIT
+  mkdir "$kafka/bin"
+  ln -s "$("$peers/fetch.sh" kafka)/libs" "$kafka/libs"
   local tool
   for tool in run-class: topics:org.apache.kafka.tools.TopicCommand acls:org.apache.kafka.tools.AclCommand; do
-    printf '#!/bin/sh\nexec "%s" %s "$@"\n' "$peers/kafka.sh" "${tool#*:}" >"$dir/kafka/bin/kafka-${tool%:*}.sh"
+    printf '#!/bin/sh\nexec "%s" %s "$@"\n' "$peers/kafka.sh" "${tool#*:}" >"$kafka/bin/kafka-${tool%:*}.sh"
   done
-  chmod +x "$dir"/kafka/bin/*
+  chmod +x "$kafka"/bin/*
 }
 
 # The tests that talk to a real broker: not local, not mock, not sockem, not manual, not known to fail.
@@ -110,8 +113,8 @@ rdk_runner() { # rdk_runner NUMBER FLAGS...
   shift
   cd "$dir/src/tests"
   case $n in 0045 | 0052 | 0077 | 0098 | 0109 | 0115 | 0119) m=3 ;; *) m=1 ;; esac # they start Kafka's tools
-  printf 'bootstrap.servers=%s\ntest.topic.random=true\ntest.timeout.multiplier=%s\n' "$bootstrap" $m >"$dir/test.conf"
-  TESTS=$n RDKAFKA_TEST_CONF=$dir/test.conf TEST_KAFKA_VERSION=$kafka_version KAFKA_PATH=$dir/kafka \
+  printf 'bootstrap.servers=%s\ntest.topic.random=true\ntest.timeout.multiplier=%s\n' "$bootstrap" $m >"$logs/$n.conf"
+  TESTS=$n RDKAFKA_TEST_CONF=$logs/$n.conf TEST_KAFKA_VERSION=$kafka_version KAFKA_PATH=$kafka \
     BROKERS=$bootstrap LD_LIBRARY_PATH=../src:../src-cpp \
     one "$logs/$n.log" ./test-runner -p1 -E -L -s "$scenario" "$@"
 }
@@ -330,11 +333,12 @@ run_streams() {
 
 name=${2:?usage: suite.sh describe|install|run NAME [HOST:PORT [TEST...]]}
 base=${name%-noautocreate}
+base=${base%-sasl-ssl}
 version=$(describe "$base" | cksum | cut -d' ' -f1)
 dir=$("$peers/fetch.sh" --cache)/suite-$base-$version
 logs=$dir/logs/$name
 scenario=default
-[[ $name == "$base" ]] || scenario=noautocreate
+[[ $name != *-noautocreate ]] || scenario=noautocreate
 
 case $1 in
   describe) describe "$name" ;;
@@ -356,6 +360,8 @@ case $1 in
       *) limit=90 ;;
     esac
     limit=${SUITE_TIMEOUT:-$limit}
+    # Kafka's tools run too briefly to gain from the optimizing compiler.
+    export KAFKA_HEAP_OPTS="-Xmx512M -XX:TieredStopAtLevel=1"
     mkdir -p "$logs"
     rm -f "$logs/junit.xml"
     "run_${base//-/_}"
