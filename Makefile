@@ -8,7 +8,7 @@ with = tests/peers/with.sh $(1) --
 with-if-asked = $(if $(filter-out 0 no false,$(PEERS)),$(call with,$(1)))
 
 .DEFAULT_GOAL := help
-.PHONY: help demo build test test-needs test-portable lint lint-text soak format bench bench-cdc bench-tracing backlog build-bench kubernetes simulate fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data
+.PHONY: help demo build test test-needs test-portable lint lint-text soak format bench bench-cdc bench-tracing backlog build-bench kubernetes simulate fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances mirror bench-features
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:[^#]*## /\t/' | expand -t 18
@@ -69,6 +69,10 @@ bench-cdc: build-bench ## Benchmark the connector against the walsender alone; P
 
 bench-tracing: build-bench ## Measure the tracing overhead of broker and connector: off, 1 % and 100 % sampled; QUICK=1 for a short run
 	@$(BENCH) tracing --directory $(BUILD)/bench $(if $(filter-out 0 no false,$(QUICK)),--quick) $(BENCH_TRACING_FLAGS)
+
+bench-features: ## Benchmark TLS, ACLs, KIP-848 and share groups beside Apache Kafka; needs root; ONLY="tls share", ROUNDS=3
+	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
+	python3 tests/benchmarks/run.py $(or $(PILLION),$(BUILD)/release/pillion) --rounds $(or $(ROUNDS),3) $(if $(ONLY),--only $(ONLY))
 
 backlog: build-bench ## Write a large log under a memory limit, read it back and verify it; SIZE=18G
 	@$(BENCH) backlog --directory $(BUILD)/bench $(if $(SIZE),--size $(SIZE)) $(BACKLOG_FLAGS)
@@ -145,10 +149,23 @@ outgrow: ## Move the connector to a three-node Apache Kafka cluster and kill its
 	@test -n "$(PILLION)" || $(CARGO) build --package pillion
 	$(call with,kafka) python3 tests/outgrow/run.py $(if $(filter-out 0 no false,$(SECURED)),--secured) $(OUTGROW_FLAGS) $(or $(PILLION),$(BUILD)/debug/pillion)
 
-kafka-files: ## Check that Apache Kafka reads pillion's files: DumpLogSegments, then a data directory round trip
+kafka-files: ## Check that Apache Kafka reads pillion's files: DumpLogSegments, then data directory round trips
 	@test -n "$(PILLION)" || $(CARGO) build --package pillion
 	$(call with,kafka) tests/clients/dump-log.sh $(or $(PILLION),$(BUILD)/debug/pillion)
 	$(call with,kafka) tests/clients/there-and-back.sh $(or $(PILLION),$(BUILD)/debug/pillion)
+	python3 tests/migration/adopt.py $(or $(PILLION),$(BUILD)/debug/pillion)
+
+differential: ## Send the same requests, with the same users and ACLs, to pillion and Apache Kafka, and compare the answers; ONLY=sasl
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	python3 tests/differential/run.py $(or $(PILLION),$(BUILD)/debug/pillion) $(if $(ONLY),--only $(ONLY))
+
+rebalances: ## Run Java and librdkafka consumers of both group protocols through rebalances, migration and a killed broker
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	python3 tests/groups/run.py $(or $(PILLION),$(BUILD)/debug/pillion)
+
+mirror: ## Move an outbox from Apache Kafka to pillion and back with MirrorMaker 2, and read it with Kafka Connect
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	python3 tests/migration/mirror.py $(or $(PILLION),$(BUILD)/debug/pillion)
 
 browser-tests: ## Test the web console and the demo's traces in headless Chromium; ONLY=name of a check, PICTURES=directory
 	$(CARGO) build --package pillion --package pillion-saga --bins
@@ -163,6 +180,6 @@ newcomer: ## Follow the README to a first event and time each step; PILLION=prog
 kubernetes: ## Validate deploy/kubernetes against the Kubernetes schema; needs a Python package index
 	bash tests/kubernetes/validate.sh
 
-suites: ## Run other projects' test suites against target/debug/pillion (or PILLION=…); ONLY="rdkafka …"; ON_KAFKA=1 runs them against Apache Kafka
+suites: ## Run other projects' test suites against target/debug/pillion (or PILLION=…); ONLY="rdkafka …"; JOBS=n at a time; ON_KAFKA=1 runs them against Apache Kafka
 	@test -n "$(PILLION)$(filter-out 0 no false,$(ON_KAFKA))" || $(CARGO) build --package pillion
 	python3 tests/suites/run.py $(if $(filter-out 0 no false,$(ON_KAFKA)),--kafka,$(or $(PILLION),$(BUILD)/debug/pillion)) $(ONLY)
