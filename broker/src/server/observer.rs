@@ -1,6 +1,7 @@
 //! Looks at a running broker from outside, without keeping it alive.
 
 mod listing;
+mod visibility;
 
 use std::sync::{Arc, Weak};
 
@@ -13,6 +14,7 @@ use crate::coordinator::transactions::state::TransactionState;
 use crate::metadata::catalogue::{Topic, TopicsSnapshot};
 use crate::partition::Reserve;
 use crate::state::BrokerState;
+use visibility::Visibility;
 
 use crate::metrics::{
     ApiSnapshot, BrokerSnapshot, DiskSnapshot, GroupSnapshot, GroupTopicSnapshot, NetworkSnapshot, SnapshotLimits,
@@ -24,6 +26,7 @@ use crate::metrics::{
 pub struct BrokerObserver {
     state: Weak<BrokerState>,
     resources: Weak<RequestResources>,
+    visibility: Visibility,
 }
 
 /// Why a broker does not serve everything it is there for.
@@ -44,7 +47,7 @@ pub enum Unready {
 
 impl BrokerObserver {
     pub(crate) fn new(state: &Arc<BrokerState>, resources: &Arc<RequestResources>) -> Self {
-        Self { state: Arc::downgrade(state), resources: Arc::downgrade(resources) }
+        Self { state: Arc::downgrade(state), resources: Arc::downgrade(resources), visibility: Visibility::default() }
     }
 
     /// Everything that keeps the broker from serving as it should; nothing when all is well. Partitions that are offline
@@ -104,6 +107,9 @@ impl BrokerObserver {
         };
         add_topics(&mut snapshot, &topics, limits);
         add_groups(&mut snapshot, &state, &topics, limits);
+        snapshot.topics.retain(|topic| self.visibility.shows_topic(&topic.name));
+        snapshot.groups.retain(|group| self.visibility.shows_group(&group.name));
+        snapshot.groups.iter_mut().for_each(|group| self.visibility.hide_topics_of(group));
         Some(snapshot)
     }
 }

@@ -9,7 +9,8 @@ impl BrokerObserver {
     /// A snapshot of one topic; `None` if it does not exist or the broker has stopped.
     #[must_use]
     pub fn topic(&self, name: &str) -> Option<TopicSnapshot> {
-        self.state.upgrade()?.topics.by_name(name).map(|topic| topic_snapshot(&topic))
+        let topic = self.state.upgrade()?.topics.by_name(name).filter(|_| self.visibility.shows_topic(name))?;
+        Some(topic_snapshot(&topic))
     }
 
     /// Visits the topics that `is_wanted` accepts in the order of their names, without the first `skip`, until `visit`
@@ -21,7 +22,7 @@ impl BrokerObserver {
         visit: &mut dyn FnMut(TopicSnapshot) -> ControlFlow<()>,
     ) -> Option<usize> {
         let mut topics = self.state.upgrade()?.topics.snapshot().sorted();
-        topics.retain(|topic| is_wanted(&topic.name));
+        topics.retain(|topic| is_wanted(&topic.name) && self.visibility.shows_topic(&topic.name));
         let _ = topics.iter().skip(skip).try_for_each(|topic| visit(topic_snapshot(topic)));
         Some(topics.len())
     }
@@ -37,10 +38,13 @@ impl BrokerObserver {
     ) -> Option<usize> {
         let state = self.state.upgrade()?;
         let (mut groups, topics) = (sorted_groups(&state), state.topics.snapshot());
-        groups.retain(|(_, group)| is_wanted(&group.group_id));
+        groups.retain(|(_, group)| is_wanted(&group.group_id) && self.visibility.shows_group(&group.group_id));
         let _ = groups.iter().skip(skip).try_for_each(|(shard, group)| {
             let seen = group_snapshot(shard, group, &topics, topics_of_group);
-            seen.map_or(ControlFlow::Continue(()), |seen| visit(seen, &group.protocol_type))
+            seen.map_or(ControlFlow::Continue(()), |mut seen| {
+                self.visibility.hide_topics_of(&mut seen);
+                visit(seen, &group.protocol_type)
+            })
         });
         Some(groups.len())
     }

@@ -1,0 +1,71 @@
+//! Restricts an observer to the topics and groups that one user may describe.
+
+use std::net::IpAddr;
+
+use super::BrokerObserver;
+use crate::metrics::GroupSnapshot;
+use crate::security::{Access, Operation, Principal, Resource};
+
+/// The permissions that an observer applies; `None` permits nothing. The default permits everything.
+#[derive(Clone)]
+pub(super) struct Visibility(Option<Access>);
+
+impl Default for Visibility {
+    fn default() -> Self {
+        Self(Some(Access::default()))
+    }
+}
+
+impl Visibility {
+    pub(super) fn shows_topic(&self, name: &str) -> bool {
+        self.allows(Operation::Describe, Resource::Topic(name))
+    }
+
+    pub(super) fn shows_group(&self, name: &str) -> bool {
+        self.allows(Operation::Describe, Resource::Group(name))
+    }
+
+    /// Removes the topics that may not be described from a group's lag.
+    pub(super) fn hide_topics_of(&self, group: &mut GroupSnapshot) {
+        group.topics.retain(|topic| self.shows_topic(&topic.topic));
+    }
+
+    fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.0.as_ref().is_some_and(|access| access.is_allowed_quietly(operation, resource))
+    }
+}
+
+impl BrokerObserver {
+    /// An observer that lists only the topics and groups that `User:name` may describe from `host`, under the current
+    /// ACLs. Totals are not restricted. The caller must have authenticated the user.
+    #[must_use]
+    pub fn for_user(&self, name: &str, host: IpAddr) -> Self {
+        let principal = Principal::User(name.into());
+        let access = self.state.upgrade().map(|state| Access::new(state.authorizer.as_ref(), &principal, host));
+        Self { visibility: Visibility(access), ..self.clone() }
+    }
+
+    /// An observer that has totals, and lists no topic or group.
+    #[must_use]
+    pub fn without_names(&self) -> Self {
+        Self { visibility: Visibility(None), ..self.clone() }
+    }
+
+    /// Whether this observer's user may describe the group.
+    #[must_use]
+    pub fn may_describe_group(&self, name: &str) -> bool {
+        self.visibility.shows_group(name)
+    }
+
+    /// Whether this observer's user may describe the cluster.
+    #[must_use]
+    pub fn may_describe_cluster(&self) -> bool {
+        self.visibility.allows(Operation::Describe, Resource::Cluster)
+    }
+
+    /// Whether this observer's user may alter the cluster, which includes its ACLs.
+    #[must_use]
+    pub fn may_alter_cluster(&self) -> bool {
+        self.visibility.allows(Operation::Alter, Resource::Cluster)
+    }
+}
