@@ -16,7 +16,7 @@ use uuid::Uuid;
 use crate::accounting::WarningRate;
 use crate::config::topic::{TopicConfig, TopicConfigError, TopicValues};
 use crate::config::{BrokerConfig, DynamicConfigError, Limits, Settings, SettingsInForce};
-use crate::coordinator::groups::coordinator::GroupCoordinator;
+use crate::coordinator::groups::coordinator::{BrokerCluster, GroupCoordinator};
 use crate::coordinator::groups::limits::GroupLimits;
 use crate::coordinator::runtime::CoordinatorMemory;
 use crate::coordinator::transactions::coordinator::TransactionCoordinator;
@@ -144,7 +144,10 @@ impl BrokerState {
         limits.log(&settings);
         let memory = CoordinatorMemory::new(limits.coordinator_bytes);
         let group_configs = Arc::new(GroupConfigs::new(&config, memory.stored.clone()));
-        let groups = Arc::new(GroupCoordinator::new(GroupLimits { memory: memory.clone(), ..(&config).into() }));
+        let cluster =
+            Arc::new(BrokerCluster { topics: Arc::clone(&topics), group_configs: Arc::clone(&group_configs) });
+        let groups =
+            Arc::new(GroupCoordinator::new(GroupLimits { memory: memory.clone(), cluster, ..(&config).into() }));
         let transaction_limits = TransactionLimits { memory, ..(&config).into() };
         let (for_markers, of_offsets) = (Arc::clone(&topics), Arc::clone(&groups));
         let transactions =

@@ -114,8 +114,12 @@ pub(crate) static APIS: &[Api] = &[
     api!(DescribeProducersRequest, handlers::describe_producers::handle),
     api!(DescribeTransactionsRequest, handlers::describe_transactions::handle),
     api!(ListTransactionsRequest, handlers::list_transactions::handle),
+    api!(ConsumerGroupHeartbeatRequest, handlers::consumer_group_heartbeat::handle),
+    api!(ConsumerGroupDescribeRequest, handlers::consumer_group_describe::handle),
     api!(ListConfigResourcesRequest, handlers::list_config_resources::handle),
     api!(DescribeTopicPartitionsRequest, handlers::describe_topic_partitions::handle),
+    api!(ShareGroupHeartbeatRequest, handlers::share_group_heartbeat::handle),
+    api!(ShareGroupDescribeRequest, handlers::share_group_describe::handle),
 ];
 
 /// A request on its way to its handler.

@@ -215,5 +215,5 @@ fn group_snapshot(
         GroupTopicSnapshot { topic: topic.to_string(), partitions: offsets.len(), lag: offsets.iter().map(lag).sum() }
     };
     let topics = committed.into_iter().map(topic).collect();
-    Some(GroupSnapshot { name: group.group_id.to_string(), state: group.state.name(), members, topics })
+    Some(GroupSnapshot { name: group.group_id.to_string(), state: group.state, members, topics })
 }

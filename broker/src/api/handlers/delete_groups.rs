@@ -13,7 +13,9 @@ use pillion_wire::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 use super::gathering::Gathering;
 use crate::api::dispatch::{Call, Flow};
 use crate::coordinator::groups::action::Answer;
+use crate::coordinator::groups::coordinator::HostedShard;
 use crate::security::{Operation, Resource};
+use crate::state::BrokerState;
 
 /// Asks each group's shard, and answers when all have.
 pub(crate) fn handle(call: Call, request: DeleteGroupsRequest) -> Flow {
@@ -33,16 +35,37 @@ pub(crate) fn handle(call: Call, request: DeleteGroupsRequest) -> Flow {
         };
         let authorized = access.authorize(Operation::Delete, Resource::Group(&group_id));
         match authorized.map_err(ErrorCode::from).and_then(|()| call.broker.groups.shard(&group_id)) {
-            Ok(shard) => {
-                let reply = move |outcome: Result<Answer, _>| match outcome {
-                    Ok(Answer::DeleteGroup(error)) | Err(error) => put(error),
-                    // Without its part the request has no answer: there is nothing true to say.
-                    Ok(_) => tracing::error!("DeleteGroups was answered as another request"),
-                };
-                shard.delete_group(&group_id, Box::new(reply));
-            }
+            Ok(shard) => delete(&call.broker, shard, group_id, put),
             Err(error) => put(error),
         }
     }
     Flow::Done
+}
+
+/// A share group is deleted in two steps: the state of its partitions, then the group.
+fn delete(
+    broker: &Arc<BrokerState>,
+    shard: &Arc<HostedShard>,
+    group_id: Arc<str>,
+    put: impl FnOnce(ErrorCode) + Send + 'static,
+) {
+    let finish = move |outcome: Result<Answer, ErrorCode>| match outcome {
+        Ok(Answer::DeleteGroup(error)) | Err(error) => put(error),
+        // Without its part the request has no answer: there is nothing true to say.
+        Ok(_) => tracing::error!("DeleteGroups was answered as another request"),
+    };
+    let (_broker, hosted, id) = (Arc::clone(broker), Arc::clone(shard), Arc::clone(&group_id));
+    let reply = move |outcome| {
+        if outcome != Ok(Answer::DeleteShareState) {
+            return finish(outcome);
+        }
+        let group_id = Arc::clone(&id);
+        let done = move |deleted| {
+            hosted.request(Box::new(finish), |core, waiter, _, actions| {
+                core.share_state_deleted(&group_id, deleted, waiter, actions)
+            });
+        };
+        done(Ok(()));
+    };
+    shard.delete_group(&group_id, Box::new(reply));
 }

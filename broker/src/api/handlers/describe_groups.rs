@@ -1,7 +1,7 @@
 //! DescribeGroups (15), versions 0 to 6: groups with their members; what these read and were given, while the group is
 //! stable.
 //!
-//! A group that does not exist is `Dead`; from version 6 on it is GROUP_ID_NOT_FOUND as well (KIP-1043).
+//! A group that does not exist, or is not classic, is `Dead`; from version 6 on it is GROUP_ID_NOT_FOUND as well (KIP-1043).
 
 use std::collections::HashSet;
 

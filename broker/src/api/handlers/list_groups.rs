@@ -1,5 +1,5 @@
 //! ListGroups (16), versions 0 to 5: every group there is; from version 4 on of some states only (KIP-518), from version
-//! 5 on of some types (KIP-848). All groups here are of type `classic`.
+//! 5 on of some types (KIP-848).
 //!
 //! While a partition of `__consumer_offsets` is being read the answer is COORDINATOR_LOAD_IN_PROGRESS: a list with gaps
 //! would pass for a whole one.
@@ -11,10 +11,8 @@ use pillion_wire::messages::list_groups::ListedGroup;
 use pillion_wire::messages::{ListGroupsRequest, ListGroupsResponse};
 
 use crate::api::dispatch::{Call, Flow};
+use crate::coordinator::groups::description::GroupType;
 use crate::security::{Operation, Resource};
-
-/// The one type of groups.
-const CLASSIC: &str = "classic";
 
 /// Answers at once.
 pub(crate) fn handle(call: Call, request: ListGroupsRequest) -> Flow {
@@ -35,21 +33,21 @@ fn list(call: &Call, request: &ListGroupsRequest) -> Result<Vec<ListedGroup>, Er
     let mut judged: HashMap<&str, bool> = HashMap::new();
     let mut is_wanted_state =
         |state: &'static str| *judged.entry(state).or_insert_with(|| is_wanted(&request.states_filter, state));
-    if !is_wanted(&request.types_filter, CLASSIC) {
-        return Ok(listed);
-    }
+    let mut types = vec![GroupType::Classic, GroupType::Consumer, GroupType::Share];
+    types.retain(|group_type| is_wanted(&request.types_filter, group_type.name()));
     let access = call.access();
     let may_describe = |resource: Resource<'_>| access.is_allowed_quietly(Operation::Describe, resource);
     let sees_all = may_describe(Resource::Cluster);
     for shard in call.broker.groups.shards() {
         let groups = shard.ask(|core, _| core.list())?;
-        let wanted = groups.into_iter().filter(|group| is_wanted_state(group.state.name()));
+        let wanted =
+            groups.into_iter().filter(|group| types.contains(&group.group_type) && is_wanted_state(group.state));
         let wanted = wanted.filter(|group| sees_all || may_describe(Resource::Group(&group.group_id)));
         listed.extend(wanted.map(|group| ListedGroup {
             group_id: group.group_id.to_string(),
             protocol_type: group.protocol_type.to_string(),
-            group_state: group.state.name().to_owned(),
-            group_type: CLASSIC.to_owned(),
+            group_state: group.state.to_owned(),
+            group_type: group.group_type.name().to_owned(),
         }));
     }
     Ok(listed)

@@ -3,7 +3,7 @@
 //!
 //! Only durable offsets are told. With `require_stable` (version 7) an answer waits for commits of the group that are
 //! on their way into the log, and what an open transaction may yet change is UNSTABLE_OFFSET_COMMIT (KIP-447). What was never committed is answered with offset −1: leaving it out breaks clients.
-//! Member ids and epochs (version 9) concern groups of KIP-848 only, which there are none of here.
+//! Member ids and epochs (version 9) are checked only in consumer groups (KIP-848).
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -87,6 +87,9 @@ struct Asked {
 impl Asked {
     fn look_up(&self, core: &GroupShard) -> OffsetFetchResponseGroup {
         let group_id = &self.group.group_id;
+        if let Err(error) = core.check_fetch(group_id, self.group.member_id.as_deref(), self.group.member_epoch) {
+            return self.refused(error);
+        }
         let mut seen = HashSet::new();
         let topics = match &self.group.topics {
             Some(asked) => asked.iter().map(|topic| self.look_up_topic(core, topic, &mut seen)).collect(),

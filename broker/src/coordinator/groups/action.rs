@@ -10,6 +10,8 @@ use bytes::Bytes;
 use pillion_wire::ErrorCode;
 
 use super::event::{Producer, WaiterId};
+use super::modern::description::ModernDescription;
+use super::modern::heartbeat::{HeartbeatAnswer, Refusal};
 use super::record::GroupRecord;
 use crate::accounting::Charge;
 
@@ -63,6 +65,8 @@ pub(super) enum Then {
     DeleteOffsets { waiter: WaiterId, results: Vec<ErrorCode> },
     /// Expired offsets (and, with the last of them, an empty group) are gone.
     Forget,
+    /// Send the responses that were held for these records of a consumer group or share group.
+    Release,
 }
 
 impl Then {
@@ -70,7 +74,7 @@ impl Then {
     pub(super) fn is_about_offsets(&self) -> bool {
         match self {
             Self::Commit { .. } | Self::DeleteGroup(_) | Self::DeleteOffsets { .. } | Self::Forget => true,
-            Self::Nothing | Self::Answer(..) | Self::Assign { .. } | Self::AdmitStatic { .. } => false,
+            Self::Nothing | Self::Release | Self::Answer(..) | Self::Assign { .. } | Self::AdmitStatic { .. } => false,
         }
     }
 }
@@ -90,6 +94,15 @@ pub(crate) enum Answer {
     DeleteGroup(ErrorCode),
     /// To OffsetDelete: one result for each partition named, in the request's order, or one error for all.
     DeleteOffsets(Result<Vec<ErrorCode>, ErrorCode>),
+    /// To DeleteGroups, for an empty share group: its state is to be deleted, and the outcome reported to
+    /// [`super::shard::GroupShard::share_state_deleted`].
+    DeleteShareState,
+    /// To ConsumerGroupHeartbeat and ShareGroupHeartbeat.
+    Heartbeat(Result<HeartbeatAnswer, Refusal>),
+    /// To ConsumerGroupDescribe and ShareGroupDescribe, for one group.
+    Description(Result<ModernDescription, Refusal>),
+    /// To a change of a share group's topics: the group epoch.
+    ShareTopics(Result<i32, ErrorCode>),
 }
 
 /// JoinGroup's answer; the fields are the response's.

@@ -2,8 +2,10 @@
 //!
 //! It leads all of them. What is asked of a shard by requests is in `requests`, how a shard is hosted in `hosting`.
 
+mod cluster;
 mod hosting;
 mod requests;
+mod resolver;
 
 #[cfg(test)]
 mod tests;
@@ -14,6 +16,11 @@ use pillion_wire::ErrorCode;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
+pub(crate) use super::modern::share_topics::ShareTopicsChange;
+pub(crate) use super::shard::ShareGroupStatus;
+pub(crate) use cluster::BrokerCluster;
+
+use super::action::Answer;
 use super::event::TransactionEnd;
 use super::limits::GroupLimits;
 use super::shard::GroupShard;
@@ -30,6 +37,8 @@ pub(crate) type HostedShard = Hosted<GroupShard>;
 /// Coordinates every group of the cluster, which is this node's.
 pub(crate) struct GroupCoordinator {
     shards: Arc<Shards<GroupShard>>,
+    /// Resolves the regular expressions of consumer groups.
+    pub(crate) regexes: resolver::RegexResolver,
 }
 
 impl GroupCoordinator {
@@ -37,7 +46,7 @@ impl GroupCoordinator {
     pub(crate) fn new(limits: GroupLimits) -> Self {
         // Groups want nothing done outside of their partition.
         let outside = Arc::new(|_: &Arc<HostedShard>, _, effect: std::convert::Infallible| match effect {});
-        Self { shards: Arc::new(Shards::new(limits, outside)) }
+        Self { shards: Arc::new(Shards::new(limits, outside)), regexes: resolver::RegexResolver::default() }
     }
 
     /// As [`Shards::lead`].
@@ -56,6 +65,35 @@ impl GroupCoordinator {
     /// NOT_COORDINATOR while there is no offsets topic: a client then looks for the coordinator, which makes it.
     pub(crate) fn shard(&self, group_id: &str) -> Result<&Arc<HostedShard>, ErrorCode> {
         self.shards.of(group_id)
+    }
+
+    /// The status of a share group; `None` if there is no group of this id.
+    ///
+    /// # Errors
+    /// GROUP_ID_NOT_FOUND for a group of another type, or the reason why its shard does not serve.
+    pub(crate) fn share_group(&self, group_id: &str) -> Result<Option<ShareGroupStatus>, ErrorCode> {
+        self.shard(group_id)?.ask(|core, _| core.share_group(group_id))?
+    }
+
+    /// Changes the list of a share group's partitions that have state. `done` gets the group epoch once that is durable.
+    pub(crate) fn change_share_topics(
+        &self,
+        group_id: &Arc<str>,
+        change: ShareTopicsChange,
+        done: Box<dyn FnOnce(Result<i32, ErrorCode>) + Send>,
+    ) {
+        let shard = match self.shard(group_id) {
+            Ok(shard) => shard,
+            Err(error) => return done(Err(error)),
+        };
+        let reply = move |outcome| match outcome {
+            Ok(Answer::ShareTopics(result)) => done(result),
+            Ok(_) => done(Err(ErrorCode::UnknownServerError)),
+            Err(error) => done(Err(error)),
+        };
+        shard.request(Box::new(reply), |core, waiter, now, actions| {
+            core.change_share_topics(group_id, change, waiter, now, actions)
+        });
     }
 
     /// A topic has been deleted, and is no longer among those served: its committed offsets go too.

@@ -5,6 +5,35 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::group::GroupState;
+use super::modern::record::Kind;
+
+/// The protocol that a group runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum GroupType {
+    Classic,
+    Consumer,
+    Share,
+}
+
+impl GroupType {
+    /// As ListGroups reports it.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Classic => "classic",
+            Self::Consumer => "consumer",
+            Self::Share => "share",
+        }
+    }
+}
+
+impl From<Kind> for GroupType {
+    fn from(kind: Kind) -> Self {
+        match kind {
+            Kind::Consumer => Self::Consumer,
+            Kind::Share => Self::Share,
+        }
+    }
+}
 
 /// A group as DescribeGroups tells of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,8 +70,10 @@ pub(crate) struct MemberDescription {
 pub(crate) struct ListedGroup {
     /// The group's name.
     pub(crate) group_id: Arc<str>,
+    /// The protocol that it runs.
+    pub(crate) group_type: GroupType,
     /// Empty for a group that never had members.
     pub(crate) protocol_type: Arc<str>,
-    /// Where it stands.
-    pub(crate) state: GroupState,
+    /// Kafka's name of its state.
+    pub(crate) state: &'static str,
 }

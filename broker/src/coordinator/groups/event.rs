@@ -136,6 +136,7 @@ pub(crate) struct Commit {
     /// Whose transaction the offsets wait for; `None` for OffsetCommit.
     pub(crate) producer: Option<Producer>,
     /// From OffsetCommit 9 and TxnOffsetCommit 6 on an unknown group is GROUP_ID_NOT_FOUND; before, ILLEGAL_GENERATION.
+    /// These versions also know member epochs.
     pub(crate) knows_group_id_not_found: bool,
     /// Answered in this order.
     pub(crate) offsets: Vec<PartitionOffset>,

@@ -153,6 +153,15 @@ impl Group {
         self.state
     }
 
+    pub(super) fn generation(&self) -> i32 {
+        self.generation
+    }
+
+    /// In order of member id.
+    pub(super) fn members(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter()
+    }
+
     /// Whether nothing but committed offsets, if any, would be lost with the group.
     pub(super) fn is_vacant(&self) -> bool {
         self.state == GroupState::Empty && self.pending_join.is_empty()

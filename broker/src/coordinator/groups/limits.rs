@@ -2,9 +2,14 @@
 //!
 //! Read by every part of the state machine; fixed once the broker runs.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use super::coordinator::BrokerCluster;
+use super::modern::cluster::{Cluster, Timing};
+use super::modern::record::Kind;
 use crate::config::BrokerConfig;
+use crate::config::consumer_groups::{ConsumerGroupSettings, MembershipSettings};
 use crate::coordinator::runtime::CoordinatorMemory;
 
 /// Protocols one member may offer in JoinGroup. Clients send as many as they have assignors: one to five.
@@ -57,6 +62,34 @@ pub(crate) struct GroupLimits {
     pub(crate) offsets_retention: Duration,
     /// The memory that all shards share with the transaction coordinator.
     pub(crate) memory: CoordinatorMemory,
+    /// The settings of consumer groups and share groups.
+    pub(crate) modern: ConsumerGroupSettings,
+    /// The topics and group configs.
+    pub(crate) cluster: Arc<dyn Cluster>,
+}
+
+impl GroupLimits {
+    pub(super) fn membership(&self, kind: Kind) -> &MembershipSettings {
+        match kind {
+            Kind::Consumer => &self.modern.consumer,
+            Kind::Share => &self.modern.share,
+        }
+    }
+
+    /// The effective timeouts of a group. The heartbeat interval is always shorter than the session timeout.
+    pub(super) fn timing(&self, group_id: &str, kind: Kind) -> Timing {
+        let settings = self.membership(kind);
+        let defaults = Timing {
+            session_timeout: settings.session_timeout.default,
+            heartbeat_interval: settings.heartbeat_interval.default,
+            assignment_interval: settings.assignment_interval.default,
+        };
+        let mut timing = self.cluster.timing(group_id, kind, defaults);
+        if timing.heartbeat_interval >= timing.session_timeout {
+            timing.heartbeat_interval = timing.session_timeout / 3;
+        }
+        timing
+    }
 }
 
 impl From<&BrokerConfig> for GroupLimits {
@@ -69,6 +102,8 @@ impl From<&BrokerConfig> for GroupLimits {
             offset_metadata_max: config.offset_metadata_bytes_max,
             offsets_retention: config.offsets_retention,
             memory: CoordinatorMemory::default(),
+            modern: config.consumer_groups.clone(),
+            cluster: Arc::new(BrokerCluster::default()),
         }
     }
 }

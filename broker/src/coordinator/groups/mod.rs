@@ -1,4 +1,4 @@
-//! Consumer groups: membership, assignments and committed offsets under the classic protocol.
+//! Groups: membership, assignments and committed offsets. `group` is a classic group, `modern` a consumer or share group.
 //!
 //! ```text
 //! handlers ──event──► hosting ──event, now──► shard ──► group        pure: no clock, no I/O, no tasks
@@ -9,6 +9,7 @@
 //! pure state machine this folder is about. `record` is what it writes, `record_codec` the bytes of that.
 
 pub(crate) mod action;
+mod any_group;
 pub(crate) mod coordinator;
 pub(crate) mod description;
 pub(crate) mod event;
@@ -16,6 +17,7 @@ mod group;
 pub(crate) mod limits;
 mod member;
 mod members;
+pub(crate) mod modern;
 mod offsets;
 mod pending_offsets;
 pub(crate) mod record;

@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::modern::record::{Kind, ModernRecord};
+
 /// One record of `__consumer_offsets`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum GroupRecord {
@@ -29,6 +31,8 @@ pub(crate) enum GroupRecord {
         /// Where the group goes on.
         committed: Option<CommittedOffset>,
     },
+    /// A part of a consumer group or share group.
+    Modern { group_id: Arc<str>, kind: Kind, record: ModernRecord },
 }
 
 /// A group as written.
@@ -87,10 +91,16 @@ pub(crate) struct CommittedOffset {
 }
 
 impl GroupRecord {
+    /// The records of a consumer group or share group.
+    pub(super) fn modern(group_id: &Arc<str>, kind: Kind, records: Vec<ModernRecord>) -> impl Iterator<Item = Self> {
+        records.into_iter().map(move |record| Self::Modern { group_id: Arc::clone(group_id), kind, record })
+    }
+
     /// About how many bytes it takes in the log.
     pub(super) fn approximate_bytes(&self) -> usize {
         const FIELDS: usize = 64;
         match self {
+            Self::Modern { group_id, record, .. } => FIELDS + group_id.len() + record.approximate_bytes(),
             Self::Metadata { group_id, metadata } => {
                 let members = metadata.iter().flat_map(|metadata| &metadata.members);
                 members.map(|member| FIELDS + member.subscription.len() + member.assignment.len()).sum::<usize>()

@@ -6,7 +6,7 @@
 //! ```
 //! Written: committed offsets as value version 3, which every Kafka since 2.1 reads; 4 where there is a topic id to
 //! keep (Kafka 4.4 always writes 4), 1 where the client chose a retention of its own, as Kafka does. Groups as value
-//! version 3, as Kafka 4.4 does.
+//! version 3, as Kafka 4.4 does. Kinds 3 to 16 belong to consumer groups and share groups: see `modern::codec`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,6 +19,7 @@ use pillion_wire::messages::group_records::{
 use pillion_wire::{Codec, DecodeError, EncodeError, Writer};
 
 use super::event::duration_of_ms;
+use super::modern;
 use super::record::{CommittedOffset, GroupMetadata, GroupRecord, MemberMetadata};
 
 const OFFSET_KEY_OLD: i16 = 0;
@@ -38,9 +39,9 @@ pub(crate) struct EncodedRecord {
 /// What a key and a value say.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum DecodedRecord {
-    /// Something of the classic protocol.
+    /// A record of a classic, consumer or share group.
     Known(GroupRecord),
-    /// A kind this broker has nothing to do with, such as a group of KIP-848: to be passed over with a warning.
+    /// A kind this broker has nothing to do with, such as a streams group.
     Unknown {
         /// The key's first two bytes.
         kind: i16,
@@ -53,6 +54,7 @@ pub(crate) enum DecodedRecord {
 /// When a text is longer than the format's length fields can say.
 pub(crate) fn encode(record: &GroupRecord) -> Result<EncodedRecord, EncodeError> {
     match record {
+        GroupRecord::Modern { group_id, kind, record } => modern::codec::encode(group_id, *kind, record),
         GroupRecord::Metadata { group_id, metadata } => Ok(EncodedRecord {
             key: encode_versioned(&GroupMetadataKey { group: group_id.to_string() }, GROUP_KEY)?,
             value: metadata.as_ref().map(group_value).transpose()?,
@@ -93,7 +95,10 @@ pub(crate) fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<DecodedRecord
                 metadata: value.map(decode_versioned).transpose()?.map(|(_, value)| group_metadata(value)),
             }
         }
-        kind => return Ok(DecodedRecord::Unknown { kind }),
+        kind => match modern::codec::decode(kind, key, value)? {
+            Some(record) => record,
+            None => return Ok(DecodedRecord::Unknown { kind }),
+        },
     };
     Ok(DecodedRecord::Known(record))
 }
@@ -205,7 +210,7 @@ fn member_metadata(value: MemberMetadataValue) -> MemberMetadata {
     }
 }
 
-fn timeout_ms(timeout: Duration) -> i32 {
+pub(super) fn timeout_ms(timeout: Duration) -> i32 {
     i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX)
 }
 

@@ -13,11 +13,14 @@ use std::sync::Arc;
 use pillion_wire::ErrorCode;
 
 use super::action::{Action, Answer, JoinAnswer, Persist, SyncAnswer, Then};
+use super::any_group::AnyGroup;
 use super::event::{Heartbeat, Join, Leave, Sync, WaiterId};
 use super::group::leave::leave_unknown_group;
 use super::group::{Group, Turn};
 use super::limits::{GROUPS_PER_SHARD_MAX, GroupLimits, MEMBER_METADATA_BYTES_MAX, PROTOCOLS_MAX, TEXT_BYTES_MAX};
 use super::members::metadata_bytes;
+use super::modern::record::Kind;
+use super::modern::{Change, ModernGroup};
 use super::moment::{Moment, MonotonicMs};
 use super::offsets::Offsets;
 use crate::accounting::Charge;
@@ -27,10 +30,14 @@ mod commit;
 mod delete;
 mod describe;
 mod fetch;
+mod held;
+mod modern;
 mod replay;
 mod retention;
 mod transactions;
 
+use held::HeldAnswers;
+pub(crate) use modern::ShareGroupStatus;
 use transactions::ProducersUnderWay;
 
 /// The groups of one partition of `__consumer_offsets`, and their committed offsets.
@@ -40,6 +47,7 @@ pub(crate) struct GroupShard {
     groups: HashMap<Arc<str>, Scheduled>,
     schedule: BTreeSet<(MonotonicMs, Arc<str>)>,
     offsets: Offsets,
+    held: HeldAnswers,
     producers_under_way: ProducersUnderWay,
     /// Groups that are to be deleted once nothing of theirs is on its way into the log, and who asked for it.
     deletions: HashMap<Arc<str>, WaiterId>,
@@ -50,7 +58,7 @@ pub(crate) struct GroupShard {
 /// A group and its place in the schedule.
 #[derive(Debug)]
 struct Scheduled {
-    group: Group,
+    group: AnyGroup,
     wake_at: Option<MonotonicMs>,
     charge: Charge,
 }
@@ -61,6 +69,7 @@ impl GroupShard {
         Self {
             offsets: Offsets::new(&limits.memory),
             limits,
+            held: HeldAnswers::default(),
             groups: HashMap::new(),
             schedule: BTreeSet::new(),
             producers_under_way: ProducersUnderWay::default(),
@@ -86,6 +95,7 @@ impl GroupShard {
         };
         match refusal {
             Some(error) => actions.push(Action::Answer(join.waiter, JoinAnswer::refused(&join.member_id, error))),
+            None if self.is_modern(group_id) => self.join_modern(group_id, join, now, actions),
             None => self.with_group(group_id, now, actions, |group, turn| group.join(join, turn)),
         }
     }
@@ -94,6 +104,10 @@ impl GroupShard {
     pub(crate) fn sync(&mut self, group_id: &Arc<str>, sync: &Sync, now: Moment, actions: &mut Vec<Action>) {
         if group_id.is_empty() {
             actions.push(Action::Answer(sync.waiter, SyncAnswer::refused(ErrorCode::InvalidGroupId)));
+        } else if let Some(result) =
+            self.with_modern(group_id, now, actions, |group, change| group.classic_sync(sync, change))
+        {
+            self.held.answer(sync.waiter, result.map_or_else(SyncAnswer::refused, Answer::Sync), actions);
         } else if self.groups.contains_key(group_id) {
             self.with_group(group_id, now, actions, |group, turn| group.sync(sync, turn));
         } else {
@@ -106,16 +120,26 @@ impl GroupShard {
         if group_id.is_empty() {
             return ErrorCode::InvalidGroupId;
         }
-        match self.groups.get_mut(group_id) {
-            Some(scheduled) => scheduled.group.heartbeat(heartbeat, now),
+        match self.groups.get_mut(group_id).map(|scheduled| &mut scheduled.group) {
+            Some(AnyGroup::Classic(group)) => group.heartbeat(heartbeat, now),
+            Some(AnyGroup::Modern(group)) => {
+                let error =
+                    group.classic_heartbeat(heartbeat, &Change { limits: &self.limits, now, records: Vec::new() });
+                self.reschedule(&Arc::from(group_id));
+                error
+            }
             None => ErrorCode::UnknownMemberId,
         }
     }
 
     /// LeaveGroup. INVALID_GROUP_ID for an empty group id is the handler's to answer: it stands beside the members' results.
     pub(crate) fn leave(&mut self, group_id: &Arc<str>, leave: &Leave, now: Moment, actions: &mut Vec<Action>) {
-        if self.groups.contains_key(group_id) {
+        if self.group(group_id).is_some_and(|group| group.classic().is_some()) {
             self.with_group(group_id, now, actions, |group, turn| group.leave(leave, turn));
+        } else if self.group(group_id).is_some_and(|group| group.modern(Kind::Consumer).is_some()) {
+            let results =
+                self.with_modern(group_id, now, actions, |group, change| group.classic_leave(&leave.members, change));
+            self.held.answer(leave.waiter, Answer::Leave(results.unwrap_or_default()), actions);
         } else {
             actions.push(Action::Answer(leave.waiter, leave_unknown_group(leave)));
         }
@@ -127,7 +151,9 @@ impl GroupShard {
             if deadline > now.monotonic {
                 return;
             }
-            self.with_group(&group_id, now, actions, Group::tick);
+            if self.with_modern(&group_id, now, actions, ModernGroup::tick).is_none() {
+                self.with_group(&group_id, now, actions, Group::tick);
+            }
             if self
                 .groups
                 .get(&group_id)
@@ -157,6 +183,7 @@ impl GroupShard {
         }
         match then {
             Then::Nothing => {}
+            Then::Release => self.held.release(actions),
             Then::Forget => self.forget_if_of_no_use(&group_id, now, actions),
             Then::Answer(waiter, answer) => actions.push(Action::Answer(waiter, answer)),
             Then::Assign { generation, assignments } => {
@@ -187,7 +214,7 @@ impl GroupShard {
             Then::DeleteOffsets { waiter, .. } => (waiter, Answer::DeleteOffsets(Err(error))),
             Then::Answer(waiter, answer) => (waiter, answer),
             // Members wait in their group, and are answered as it is unloaded.
-            Then::Nothing | Then::Assign { .. } | Then::AdmitStatic { .. } | Then::Forget => return,
+            Then::Nothing | Then::Release | Then::Assign { .. } | Then::AdmitStatic { .. } | Then::Forget => return,
         };
         actions.push(Action::Answer(waiter, answer));
     }
@@ -197,9 +224,12 @@ impl GroupShard {
         for (_, waiter) in self.deletions.drain() {
             actions.push(Action::Answer(waiter, Answer::DeleteGroup(error)));
         }
+        self.held.fail(error, actions);
         let mut turn = Turn { limits: &self.limits, now, actions };
         for scheduled in self.groups.values_mut() {
-            scheduled.group.unload(error, &mut turn);
+            if let AnyGroup::Classic(group) = &mut scheduled.group {
+                group.unload(error, &mut turn);
+            }
         }
         self.groups.clear();
         self.schedule.clear();
@@ -229,13 +259,24 @@ impl GroupShard {
         if are_texts_short && is_small { Ok(()) } else { Err(ErrorCode::InvalidRequest) }
     }
 
-    fn add_group(&mut self, group: Group, group_id: &Arc<str>) {
+    fn group(&self, group_id: &str) -> Option<&AnyGroup> {
+        self.groups.get(group_id).map(|scheduled| &scheduled.group)
+    }
+
+    fn is_modern(&self, group_id: &str) -> bool {
+        matches!(self.group(group_id), Some(AnyGroup::Modern(_)))
+    }
+
+    /// Adds a group, or replaces the one of this id.
+    fn add_group(&mut self, group: impl Into<AnyGroup>, group_id: &Arc<str>) {
+        self.remove_group(group_id);
+        let group = group.into();
         let mut charge = self.limits.memory.stored.charge(0);
         charge.set_with(|| group.memory_bytes());
         self.groups.insert(Arc::clone(group_id), Scheduled { group, wake_at: None, charge });
     }
 
-    /// Lets a group handle an event, then puts it where its next deadline is.
+    /// Lets a classic group handle an event, then puts it where its next deadline is.
     fn with_group(
         &mut self,
         group_id: &Arc<str>,
@@ -243,8 +284,15 @@ impl GroupShard {
         actions: &mut Vec<Action>,
         handle: impl FnOnce(&mut Group, &mut Turn<'_>),
     ) {
+        let Some(Scheduled { group: AnyGroup::Classic(group), .. }) = self.groups.get_mut(group_id) else { return };
+        handle(group, &mut Turn { limits: &self.limits, now, actions });
+        self.reschedule(group_id);
+        self.remove_if_unused(group_id);
+    }
+
+    /// Updates a group's memory charge and its place in the schedule.
+    fn reschedule(&mut self, group_id: &Arc<str>) {
         let Some(scheduled) = self.groups.get_mut(group_id) else { return };
-        handle(&mut scheduled.group, &mut Turn { limits: &self.limits, now, actions });
         scheduled.charge.set_with(|| scheduled.group.memory_bytes());
         let wake_at = scheduled.group.next_deadline();
         if let Some(before) = std::mem::replace(&mut scheduled.wake_at, wake_at) {
@@ -253,12 +301,11 @@ impl GroupShard {
         if let Some(wake_at) = wake_at {
             self.schedule.insert((wake_at, Arc::clone(group_id)));
         }
-        self.remove_if_unused(group_id);
     }
 
     /// Removes a group that never had members and has no offsets.
     fn remove_if_unused(&mut self, group_id: &Arc<str>) {
-        let group = self.groups.get(group_id).map(|scheduled| &scheduled.group);
+        let group = self.group(group_id).and_then(AnyGroup::classic);
         if group.is_some_and(|group| group.is_vacant() && group.is_unwritten()) && !self.offsets.knows(group_id) {
             self.remove_group(group_id);
         }

@@ -94,9 +94,15 @@ pub(crate) struct TopicsSnapshot {
     /// The names that have dots, by their spelling with underscores.
     dotted: RedBlackTreeMapSync<String, Arc<str>>,
     usage: TopicUsage,
+    version: u64,
 }
 
 impl TopicsSnapshot {
+    /// A number that grows with every change of the topics.
+    pub(crate) fn version(&self) -> u64 {
+        self.version
+    }
+
     /// A topic by name.
     pub(crate) fn by_name(&self, name: &str) -> Option<&Arc<Topic>> {
         self.by_name.get(name)
@@ -181,7 +187,10 @@ impl Topics {
     }
 
     fn change(&self, change: impl FnOnce(&mut TopicsSnapshot)) {
-        change(Arc::make_mut(&mut self.current.write()));
+        let mut current = self.current.write();
+        let snapshot = Arc::make_mut(&mut current);
+        snapshot.version += 1;
+        change(snapshot);
     }
 }
 

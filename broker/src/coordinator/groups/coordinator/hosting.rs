@@ -16,6 +16,9 @@ use super::super::shard::GroupShard;
 use crate::coordinator::runtime::{Persisted, Shard};
 use crate::partition::MarkerGuard;
 
+/// The record types of streams groups, and one that only Kafka 4.0's preview of share groups wrote. They stay in the log.
+const UNSERVED_RECORDS: [i16; 8] = [9, 17, 18, 19, 20, 21, 22, 23];
+
 impl Persisted for Persist {
     fn approximate_bytes(&self) -> usize {
         Self::approximate_bytes(self)
@@ -64,6 +67,7 @@ impl Shard for GroupShard {
                 self.replay(known, record.offset, producer_id, now);
                 Ok(())
             }
+            Ok(DecodedRecord::Unknown { kind }) if UNSERVED_RECORDS.contains(&kind) => Ok(()),
             Ok(DecodedRecord::Unknown { kind }) => Err(format!("unknown record type {kind}")),
             Err(error) => Err(format!("the record is malformed: {error}")),
         }

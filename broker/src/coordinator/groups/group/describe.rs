@@ -4,13 +4,18 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::super::description::{GroupDescription, ListedGroup, MemberDescription};
+use super::super::description::{GroupDescription, GroupType, ListedGroup, MemberDescription};
 use super::super::member::Member;
 use super::{Group, GroupState};
 
 impl Group {
     pub(in super::super) fn list(&self) -> ListedGroup {
-        ListedGroup { group_id: Arc::clone(&self.id), protocol_type: self.protocol_type_or_empty(), state: self.state }
+        ListedGroup {
+            group_id: Arc::clone(&self.id),
+            group_type: GroupType::Classic,
+            protocol_type: self.protocol_type_or_empty(),
+            state: self.state.name(),
+        }
     }
 
     pub(in super::super) fn member_count(&self) -> usize {

@@ -41,6 +41,8 @@ impl Group {
         }
         if self.members.len() > turn.limits.group_size_max {
             self.prepare_or_complete("the group is larger than group.max.size", turn);
+        } else if self.leader.is_none() && !self.members.is_empty() {
+            self.prepare_or_complete("the group was converted from a consumer group", turn);
         }
     }
 }

@@ -14,6 +14,8 @@ pub(in super::super) enum Retention {
     Never,
     /// All, since the group became empty; `None` where that is not known: since their commit.
     SinceEmpty(Option<i64>),
+    /// All, since their commit or since the group became empty, whichever is later.
+    SinceCommitAndEmpty(i64),
     /// Those of topics not in this set, since their commit.
     SinceCommitExcept(BTreeSet<String>),
 }
@@ -57,6 +59,7 @@ impl Retention {
         let since_ms = match self {
             Self::Never => return false,
             Self::SinceEmpty(since_ms) => since_ms.unwrap_or(committed.commit_timestamp_ms),
+            Self::SinceCommitAndEmpty(since_ms) => committed.commit_timestamp_ms.max(*since_ms),
             Self::SinceCommitExcept(in_use) if in_use.contains(topic) => return false,
             Self::SinceCommitExcept(_) => committed.commit_timestamp_ms,
         };

@@ -127,7 +127,7 @@ fn a_group_of_the_first_format_is_read_with_what_it_lacks_filled_in() {
 
 #[test]
 fn kinds_of_other_protocols_are_told_apart_from_damage() {
-    for kind in [3_i16, 17, 999, -1] {
+    for kind in [9_i16, 17, 999, -1] {
         let decoded = decode(&Bytes::copy_from_slice(&kind.to_be_bytes()), Some(&bytes(OFFSET_VALUE_3))).unwrap();
         assert_eq!(decoded, DecodedRecord::Unknown { kind });
     }

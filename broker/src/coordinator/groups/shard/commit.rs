@@ -8,9 +8,11 @@ use std::sync::Arc;
 use pillion_wire::ErrorCode;
 
 use super::super::action::{Action, Answer, Persist, Then};
+use super::super::any_group::AnyGroup;
 use super::super::event::{Commit, PartitionOffset};
 use super::super::group::{Group, GroupState};
 use super::super::limits::{GROUPS_PER_SHARD_MAX, TEXT_BYTES_MAX};
+use super::super::modern::record::ModernRecord;
 use super::super::moment::Moment;
 use super::super::offsets::{TOPIC_BYTES, offset_bytes};
 use super::super::pending_offsets::{PENDING_TOPIC_BYTES, pending_bytes};
@@ -141,10 +143,14 @@ impl GroupShard {
                 _ => Err(ErrorCode::IllegalGeneration),
             };
         };
-        scheduled.group.check_commit(commit)?;
-        let keeps_session = matches!(scheduled.group.state(), GroupState::Stable | GroupState::PreparingRebalance);
+        let group = match &mut scheduled.group {
+            AnyGroup::Classic(group) => group,
+            AnyGroup::Modern(group) => return group.check_commit(commit),
+        };
+        group.check_commit(commit)?;
+        let keeps_session = matches!(group.state(), GroupState::Stable | GroupState::PreparingRebalance);
         if keeps_session && commit.producer.is_none() {
-            scheduled.group.heard_from(&commit.member_id, now);
+            group.heard_from(&commit.member_id, now);
         }
         Ok(())
     }
@@ -156,8 +162,11 @@ impl GroupShard {
                 GroupRecord::Offset { group_id, topic, partition, committed } => {
                     self.offsets.apply((group_id, topic, partition), committed, record_offset);
                 }
-                GroupRecord::Metadata { group_id, metadata: None } => self.remove_group(&group_id),
-                GroupRecord::Metadata { metadata: Some(_), .. } => {}
+                GroupRecord::Metadata { group_id, metadata: None }
+                | GroupRecord::Modern { group_id, record: ModernRecord::Epoch(None), .. } => {
+                    self.remove_group(&group_id)
+                }
+                GroupRecord::Metadata { metadata: Some(_), .. } | GroupRecord::Modern { .. } => {}
             }
         }
     }

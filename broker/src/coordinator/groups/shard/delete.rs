@@ -9,7 +9,10 @@ use std::sync::Arc;
 use pillion_wire::ErrorCode;
 
 use super::super::action::{Action, Answer, Persist, Then};
+use super::super::any_group::AnyGroup;
 use super::super::event::{DeleteOffsets, WaiterId};
+use super::super::modern::record::Kind;
+use super::super::modern::{Lifecycle, ModernGroup};
 use super::super::moment::Moment;
 use super::super::record::GroupRecord;
 use super::GroupShard;
@@ -32,7 +35,35 @@ impl GroupShard {
             actions.push(Action::Answer(waiter, Answer::DeleteGroup(error)));
             return;
         }
+        if scheduled.group.modern(Kind::Share).is_some() {
+            self.with_modern(group_id, now, actions, ModernGroup::begin_share_deletion);
+            return self.held.answer(waiter, Answer::DeleteShareState, actions);
+        }
         scheduled.group.bury(now);
+        self.deletions.insert(Arc::clone(group_id), waiter);
+        self.delete_if_settled(group_id, actions);
+    }
+
+    /// The second step of a share group's deletion. Its state goes first, so that a crash cannot leave state that a later
+    /// group of the same id would inherit. If that has failed, the group stays.
+    pub(crate) fn share_state_deleted(
+        &mut self,
+        group_id: &Arc<str>,
+        outcome: Result<(), ErrorCode>,
+        waiter: WaiterId,
+        actions: &mut Vec<Action>,
+    ) {
+        let outcome = match self.groups.get_mut(group_id).map(|scheduled| &mut scheduled.group) {
+            Some(AnyGroup::Modern(group)) if group.lifecycle == Lifecycle::DeletingShareState => {
+                group.lifecycle = if outcome.is_ok() { Lifecycle::Dead } else { Lifecycle::Live };
+                outcome
+            }
+            // The shard was reloaded in between.
+            _ => Err(ErrorCode::CoordinatorNotAvailable),
+        };
+        if let Err(error) = outcome {
+            return actions.push(Action::Answer(waiter, Answer::DeleteGroup(error)));
+        }
         self.deletions.insert(Arc::clone(group_id), waiter);
         self.delete_if_settled(group_id, actions);
     }
@@ -41,15 +72,14 @@ impl GroupShard {
     /// for all: GROUP_ID_NOT_FOUND, or NON_EMPTY_GROUP where it is not known what members read.
     pub(crate) fn delete_offsets(&mut self, group_id: &Arc<str>, deletion: DeleteOffsets, actions: &mut Vec<Action>) {
         let DeleteOffsets { waiter, partitions } = deletion;
-        let group = self.groups.get(group_id).map(|scheduled| &scheduled.group);
-        let allowed = group.ok_or(ErrorCode::GroupIdNotFound);
-        let topics_read = match allowed.and_then(|group| group.check_delete_offsets().map(|()| group.topics_read())) {
-            Ok(topics_read) => topics_read,
-            Err(error) => {
-                actions.push(Action::Answer(waiter, Answer::DeleteOffsets(Err(error))));
-                return;
-            }
-        };
+        let topics_read =
+            match self.group(group_id).ok_or(ErrorCode::GroupIdNotFound).and_then(AnyGroup::protected_topics) {
+                Ok(topics_read) => topics_read,
+                Err(error) => {
+                    actions.push(Action::Answer(waiter, Answer::DeleteOffsets(Err(error))));
+                    return;
+                }
+            };
         let is_read = |topic: &str| topics_read.as_ref().is_none_or(|topics| topics.contains(topic));
         let mut records = Vec::new();
         let mut results = Vec::with_capacity(partitions.len());
@@ -89,7 +119,7 @@ impl GroupShard {
         let mut records: Vec<GroupRecord> =
             partitions.into_iter().map(|(topic, partition)| tombstone(group_id, topic, partition)).collect();
         tracing::info!(group = &**group_id, offsets = records.len(), "group deleted");
-        records.push(GroupRecord::Metadata { group_id: Arc::clone(group_id), metadata: None });
+        records.extend(self.group(group_id).into_iter().flat_map(|group| group.tombstones(group_id)));
         self.offsets.append_begun(group_id);
         actions.push(Action::Persist(Persist::new(group_id, records, Then::DeleteGroup(waiter))));
     }

@@ -2,8 +2,9 @@
 //!
 //! Invariant: a group that only exists because of something on its way into the log is not shown.
 
+use super::super::any_group::AnyGroup;
 use super::super::description::{GroupDescription, ListedGroup};
-use super::super::group::{Group, GroupState};
+use super::super::group::GroupState;
 use super::GroupShard;
 
 impl GroupShard {
@@ -13,10 +14,9 @@ impl GroupShard {
         groups.map(|(_, scheduled)| scheduled.group.list()).collect()
     }
 
-    /// `None` for a group that does not exist.
+    /// `None` for a group that does not exist or is not classic.
     pub(crate) fn describe(&self, group_id: &str) -> Option<GroupDescription> {
-        let group = self.groups.get(group_id).map(|scheduled| &scheduled.group)?;
-        self.is_shown(group_id, group).then(|| group.describe())
+        Some(self.group(group_id).filter(|group| self.is_shown(group_id, group))?.classic()?.describe())
     }
 
     /// How many members a group has; 0 without the group.
@@ -24,7 +24,8 @@ impl GroupShard {
         self.groups.get(group_id).map_or(0, |scheduled| scheduled.group.member_count())
     }
 
-    fn is_shown(&self, group_id: &str, group: &Group) -> bool {
+    fn is_shown(&self, group_id: &str, group: &AnyGroup) -> bool {
+        let Some(group) = group.classic() else { return !group.is_dead() };
         match group.state() {
             GroupState::Dead => false,
             GroupState::Empty => !group.is_unwritten() || self.offsets.are_durable(group_id),

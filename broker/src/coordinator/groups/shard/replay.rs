@@ -3,8 +3,11 @@
 use std::sync::Arc;
 
 use super::super::action::Action;
+use super::super::any_group::AnyGroup;
 use super::super::event::TransactionEnd;
 use super::super::group::Group;
+use super::super::modern::ModernGroup;
+use super::super::modern::record::{Kind, ModernRecord};
 use super::super::moment::Moment;
 use super::super::offsets::shrink_if_sparse;
 use super::super::record::GroupRecord;
@@ -19,7 +22,9 @@ impl GroupShard {
                 let group = Group::from_metadata(Arc::clone(&group_id), metadata, now);
                 self.add_group(group, &group_id);
             }
+            GroupRecord::Metadata { group_id, metadata: None } if self.is_modern(&group_id) => {}
             GroupRecord::Metadata { group_id, metadata: None } => self.remove_group(&group_id),
+            GroupRecord::Modern { group_id, kind, record } => self.replay_modern(&group_id, kind, record),
             GroupRecord::Offset { group_id, topic, partition, committed } => {
                 if committed.is_some() && !self.groups.contains_key(&group_id) {
                     self.add_group(Group::new(Arc::clone(&group_id), now), &group_id);
@@ -37,6 +42,24 @@ impl GroupShard {
         }
     }
 
+    /// Compaction can leave any record as a group's first. A value shows that the group has this type from here on, while
+    /// a tombstone says nothing about a group of another type.
+    fn replay_modern(&mut self, group_id: &Arc<str>, kind: Kind, record: ModernRecord) {
+        if self.group(group_id).and_then(|group| group.modern(kind)).is_none() {
+            if record.is_tombstone() {
+                return;
+            }
+            self.add_group(ModernGroup::new(Arc::clone(group_id), kind), group_id);
+        }
+        if record == ModernRecord::Epoch(None) {
+            self.remove_group(group_id);
+        } else if let Some(AnyGroup::Modern(group)) =
+            self.groups.get_mut(group_id).map(|scheduled| &mut scheduled.group)
+        {
+            group.apply(record);
+        }
+    }
+
     /// Applies a marker: a producer's transaction ends.
     pub(crate) fn replay_marker(&mut self, producer_id: i64, end: TransactionEnd) {
         for group_id in self.offsets.transaction_ended(producer_id, end) {
@@ -48,7 +71,9 @@ impl GroupShard {
     pub(crate) fn loaded(&mut self, now: Moment, actions: &mut Vec<Action>) {
         let group_ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
         for group_id in group_ids {
-            self.with_group(&group_id, now, actions, Group::loaded);
+            if self.with_modern(&group_id, now, actions, ModernGroup::loaded).is_none() {
+                self.with_group(&group_id, now, actions, Group::loaded);
+            }
         }
     }
 

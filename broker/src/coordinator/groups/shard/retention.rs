@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use super::super::action::{Action, Persist, Then};
 use super::super::moment::Moment;
-use super::super::record::GroupRecord;
 use super::GroupShard;
 use super::delete::tombstone;
 
@@ -42,7 +41,7 @@ impl GroupShard {
             return;
         }
         let Some(scheduled) = self.groups.get_mut(group_id) else { return };
-        let retention = scheduled.group.retention();
+        let Some(retention) = scheduled.group.retention() else { return };
         let retention_ms = i64::try_from(self.limits.offsets_retention.as_millis()).unwrap_or(i64::MAX);
         let mut records = Vec::new();
         let mut are_all_over = !self.offsets.are_pending(group_id);
@@ -58,7 +57,7 @@ impl GroupShard {
         }
         if are_all_over && scheduled.group.is_vacant() {
             scheduled.group.bury(now);
-            records.push(GroupRecord::Metadata { group_id: Arc::clone(group_id), metadata: None });
+            records.extend(scheduled.group.tombstones(group_id));
         }
         if records.is_empty() {
             return;

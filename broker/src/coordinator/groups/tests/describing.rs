@@ -9,7 +9,7 @@ fn describe(harness: &Harness) -> GroupDescription {
     let group = harness.shard.describe(GROUP).expect("exists");
     let listed = harness.shard.list();
     assert_eq!(listed.len(), 1);
-    assert_eq!((listed[0].state, &listed[0].protocol_type), (group.state, &group.protocol_type));
+    assert_eq!((listed[0].state, &listed[0].protocol_type), (group.state.name(), &group.protocol_type));
     group
 }
 

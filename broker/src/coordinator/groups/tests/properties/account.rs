@@ -75,7 +75,7 @@ impl World {
             Answer::Sync(answer) => self.read_sync(client, answer),
             Answer::Leave(results) => assert_eq!(results.len(), 1),
             Answer::Commit(results) => self.read_commit(waiter, &results),
-            other @ (Answer::DeleteGroup(_) | Answer::DeleteOffsets(_)) => panic!("nobody asked for {other:?}"),
+            other => panic!("nobody asked for {other:?}"),
         }
     }
 
