@@ -143,6 +143,10 @@ impl BrokerState {
         let limits = Limits::of(&config);
         limits.log(&settings);
         let memory = CoordinatorMemory::new(limits.coordinator_bytes);
+        let authorizer = config
+            .authorization
+            .is_enabled()
+            .then(|| Arc::new(Authorizer::new(&config.authorization, memory.stored.clone())));
         let group_configs = Arc::new(GroupConfigs::new(&config, memory.stored.clone()));
         let cluster =
             Arc::new(BrokerCluster { topics: Arc::clone(&topics), group_configs: Arc::clone(&group_configs) });
@@ -169,7 +173,7 @@ impl BrokerState {
             groups,
             group_configs,
             transactions,
-            authorizer: None,
+            authorizer,
             spans,
             metrics,
             topic_changes,

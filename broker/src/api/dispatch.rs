@@ -94,6 +94,8 @@ pub(crate) static APIS: &[Api] = &[
     api!(WriteTxnMarkersRequest, handlers::write_txn_markers::handle),
     api!(TxnOffsetCommitRequest, handlers::txn_offset_commit::handle),
     api!(DescribeAclsRequest, handlers::describe_acls::handle),
+    api!(CreateAclsRequest, handlers::create_acls::handle),
+    api!(DeleteAclsRequest, handlers::delete_acls::handle),
     api!(DescribeConfigsRequest, handlers::describe_configs::handle),
     api!(AlterConfigsRequest, handlers::alter_configs::handle),
     api!(AlterReplicaLogDirsRequest, handlers::alter_replica_log_dirs::handle),

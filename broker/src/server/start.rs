@@ -28,6 +28,7 @@ use crate::metrics::Metrics;
 use crate::partition::Signal;
 use crate::partition::sync::{DirtyBytes, SyncScheduler};
 use crate::partition::{ClosingSync, DeferredSyncs, GuardedDisk, LogMemory, PartitionShared, Reserve, SpaceGuard};
+use crate::security::authorizer::Authorizer;
 use crate::server::kafka_directory::{self, Adoption, AdoptionError};
 use crate::server::leftovers::{self, LeftoversError};
 use crate::server::maintenance::Maintenance;
@@ -271,6 +272,7 @@ fn open(disk: Arc<dyn Disk>, mut config: BrokerConfig) -> Result<(BrokerState, D
     let identity = (directory.cluster_id().to_owned(), directory.directory_id());
     let state = BrokerState::new(config, settings, identity, catalogue, shared);
     state.group_configs.load(&state.catalogue, &state.config).map_err(failed)?;
+    Authorizer::load(state.authorizer.as_deref(), &state.catalogue).map_err(failed)?;
     state.topics.add(opened);
     if !clean {
         write_first_checkpoints(&state)?;

@@ -13,6 +13,7 @@ use crate::api::dispatch::{Call, Flow};
 use crate::coordinator::groups::coordinator::OFFSETS_TOPIC;
 use crate::coordinator::transactions::action::Answer;
 use crate::coordinator::transactions::event::{AddPartitions, ProducerIdentity, Protocol};
+use crate::security::{Operation, Resource};
 
 /// The version from which on there is PRODUCER_FENCED.
 const FENCED_SINCE: i16 = 2;
@@ -22,7 +23,11 @@ pub(crate) fn handle(call: Call, request: AddOffsetsToTxnRequest) -> Flow {
     let version = call.version();
     let refusal = |error: ErrorCode| AddOffsetsToTxnResponse { error_code: error.code(), ..Default::default() };
     let transactional_id: Arc<str> = request.transactional_id.into();
-    let partition = call.broker.groups.partition_of(&request.group_id);
+    let partition = call
+        .authorize(Operation::Write, Resource::TransactionalId(&transactional_id))
+        .and_then(|()| call.authorize(Operation::Read, Resource::Group(&request.group_id)))
+        .map_err(ErrorCode::from)
+        .and_then(|()| call.broker.groups.partition_of(&request.group_id));
     let asked = partition.and_then(|partition| Ok((partition, call.broker.transactions.shard(&transactional_id)?)));
     let (partition, shard) = match asked {
         Ok(asked) => asked,

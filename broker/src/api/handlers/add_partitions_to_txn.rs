@@ -1,9 +1,11 @@
 //! AddPartitionsToTxn (24), versions 0 to 5: takes partitions into transactions.
 //!
 //! Clients send one transaction, up to version 3; from version 4 on there may be several, and some only to be verified.
+//! Those versions are for brokers and need ClusterAction.
 //! If a partition of a transaction does not exist, none of it is taken in, and the others are answered with
 //! OPERATION_NOT_ATTEMPTED. Before version 2, PRODUCER_FENCED is called INVALID_PRODUCER_EPOCH.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use pillion_wire::ErrorCode;
@@ -18,7 +20,9 @@ use super::gathering::Gathering;
 use crate::api::dispatch::{Call, Flow};
 use crate::coordinator::transactions::action::Answer;
 use crate::coordinator::transactions::event::{AddPartitions, ProducerIdentity, Protocol, TopicPartition};
+use crate::security::{Access, Operation, Resource};
 use crate::state::BrokerState;
+use crate::storage::names::is_internal;
 
 /// The version from which on there is PRODUCER_FENCED.
 const FENCED_SINCE: i16 = 2;
@@ -28,6 +32,12 @@ const SEVERAL_SINCE: i16 = 4;
 /// Answers once every transaction has.
 pub(crate) fn handle(call: Call, request: AddPartitionsToTxnRequest) -> Flow {
     let version = call.version();
+    if version >= SEVERAL_SINCE
+        && let Err(denied) = call.authorize(Operation::ClusterAction, Resource::Cluster)
+    {
+        return call.answer(&AddPartitionsToTxnResponse { error_code: denied.code(), ..Default::default() });
+    }
+    let access = if version >= SEVERAL_SINCE { Access::default() } else { call.access() };
     let transactions = match version {
         SEVERAL_SINCE.. => request.transactions,
         _ => vec![AddPartitionsToTxnTransaction {
@@ -44,7 +54,7 @@ pub(crate) fn handle(call: Call, request: AddPartitionsToTxnRequest) -> Flow {
     }));
     for (place, transaction) in transactions.into_iter().enumerate() {
         let results = Arc::clone(&results);
-        ask(&call.broker, transaction, version, Box::new(move |result| results.put(place, result)));
+        ask(&call.broker, &access, transaction, version, Box::new(move |result| results.put(place, result)));
     }
     Flow::Done
 }
@@ -62,19 +72,28 @@ fn response(version: i16, mut results: Vec<AddPartitionsToTxnResult>) -> AddPart
 /// Asks about one transaction.
 fn ask(
     broker: &BrokerState,
+    access: &Access,
     transaction: AddPartitionsToTxnTransaction,
     version: i16,
     settle: Box<dyn FnOnce(AddPartitionsToTxnResult) + Send>,
 ) {
     let AddPartitionsToTxnTransaction { transactional_id, producer_id, producer_epoch, verify_only, topics } =
         transaction;
+    if let Err(denied) = access.authorize(Operation::Write, Resource::TransactionalId(&transactional_id)) {
+        return settle(result_of(transactional_id, &topics, |_, _| denied.into()));
+    }
+    // With ACLs, the offsets topic can be added only by AddOffsetsToTxn, which authorizes the group.
+    let is_protected = |name: &str| broker.authorizer.is_some() && version < SEVERAL_SINCE && is_internal(name);
+    let is_denied = |name: &&str| is_protected(name) || !access.is_allowed(Operation::Write, Resource::Topic(name));
+    let denied: HashSet<_> = topics.iter().map(|topic| topic.name.as_str()).filter(is_denied).collect();
     let topics_served = broker.topics.snapshot();
     let exists =
         |topic: &str, index: i32| topics_served.by_name(topic).is_some_and(|topic| topic.partition(index).is_some());
     let is_unknown =
         |topic: &AddPartitionsToTxnTopic| topic.partitions.iter().any(|index| !exists(&topic.name, *index));
-    if topics.iter().any(is_unknown) {
+    if !denied.is_empty() || topics.iter().any(is_unknown) {
         return settle(result_of(transactional_id, &topics, |topic, index| match exists(topic, index) {
+            _ if denied.contains(topic) => ErrorCode::TopicAuthorizationFailed,
             true => ErrorCode::OperationNotAttempted,
             false => ErrorCode::UnknownTopicOrPartition,
         }));

@@ -12,22 +12,27 @@ use pillion_wire::messages::{AlterPartitionReassignmentsRequest, AlterPartitionR
 
 use super::config_resources::{Refusal, coded};
 use crate::api::dispatch::{Call, Flow};
+use crate::security::{Operation, Resource};
 use crate::state::BrokerState;
 
 /// Answers.
 pub(crate) fn handle(call: Call, request: AlterPartitionReassignmentsRequest) -> Flow {
+    let authorized = call.authorize(Operation::Alter, Resource::Cluster).map_err(Refusal::from);
     let topic = |asked: &ReassignableTopic| {
         let partition = |partition: &ReassignablePartition| {
-            let (error_code, error_message) = coded(reassign(&call.broker, &asked.name, partition));
+            let (error_code, error_message) =
+                coded(authorized.clone().and_then(|()| reassign(&call.broker, &asked.name, partition)));
             ReassignablePartitionResponse { partition_index: partition.partition_index, error_code, error_message }
         };
         let partitions = asked.partitions.iter().map(partition).collect();
         ReassignableTopicResponse { name: asked.name.clone(), partitions }
     };
     let responses = request.topics.iter().map(topic).collect();
+    let (error_code, error_message) = coded(authorized);
     let response = AlterPartitionReassignmentsResponse {
         allow_replication_factor_change: request.allow_replication_factor_change,
-        error_message: None,
+        error_code,
+        error_message,
         responses,
         ..AlterPartitionReassignmentsResponse::default()
     };

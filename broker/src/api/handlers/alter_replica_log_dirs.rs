@@ -12,16 +12,18 @@ use pillion_wire::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResp
 
 use crate::api::dispatch::{Call, Flow};
 use crate::metadata::catalogue::TopicsSnapshot;
+use crate::security::{Operation, Resource};
 
 /// Answers.
 pub(crate) fn handle(call: Call, request: AlterReplicaLogDirsRequest) -> Flow {
+    let denied = call.authorize(Operation::Alter, Resource::Cluster).err();
     let topics = call.broker.topics.snapshot();
     let here = call.broker.absolute_data_directory();
     let of_directory = |path: &str, topic: &AlterReplicaLogDirTopic| {
         let is_here = Path::new(path) == here;
         let partitions = topic.partitions.iter().map(|index| AlterReplicaLogDirPartitionResult {
             partition_index: *index,
-            error_code: outcome(&topics, is_here, &topic.name, *index).code(),
+            error_code: denied.map_or_else(|| outcome(&topics, is_here, &topic.name, *index), ErrorCode::from).code(),
         });
         AlterReplicaLogDirTopicResult { topic_name: topic.name.clone(), partitions: partitions.collect() }
     };

@@ -16,6 +16,7 @@ use super::blocking;
 use super::config_resources::{Refusal, coded, once, times_named};
 use super::create_topics::PARTITIONS_MAX;
 use crate::api::dispatch::{Call, Flow};
+use crate::security::{Operation, Resource};
 use crate::state::{BrokerState, TopicChangeError, TopicRefusal};
 use crate::storage::in_words;
 
@@ -23,9 +24,10 @@ use crate::storage::in_words;
 pub(crate) fn handle(call: Call, request: CreatePartitionsRequest) -> Flow {
     blocking(move || {
         let named = times_named(request.topics.iter().map(|topic| topic.name.clone()));
-        let is_too_large = partitions_wanted(&call.broker, &request.topics) > PARTITIONS_MAX;
+        let is_too_large = partitions_wanted(&call, &request.topics) > PARTITIONS_MAX;
         let answer = |topic: CreatePartitionsTopic| {
             let outcome = once(&named, &topic.name).and_then(|()| {
+                call.authorize(Operation::Alter, Resource::Topic(&topic.name))?;
                 if is_too_large {
                     return Err((
                         ErrorCode::PolicyViolation,
@@ -45,8 +47,11 @@ pub(crate) fn handle(call: Call, request: CreatePartitionsRequest) -> Flow {
 }
 
 /// Partitions that all topics of a request are to get.
-fn partitions_wanted(broker: &BrokerState, topics: &[CreatePartitionsTopic]) -> i64 {
-    let topics = topics.iter().filter_map(|asked| Some((broker.topics.by_name(&asked.name)?, asked.count)));
+fn partitions_wanted(call: &Call, topics: &[CreatePartitionsTopic]) -> i64 {
+    let access = call.access();
+    let topics =
+        topics.iter().filter(|asked| access.is_allowed_quietly(Operation::Alter, Resource::Topic(&asked.name)));
+    let topics = topics.filter_map(|asked| Some((call.broker.topics.by_name(&asked.name)?, asked.count)));
     topics.map(|(topic, count)| (i64::from(count) - topic.partitions.len() as i64).max(0)).sum()
 }
 

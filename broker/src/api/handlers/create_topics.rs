@@ -17,6 +17,7 @@ use super::config_resources::{Refusal, once, times_named};
 use super::describe_configs::Inherited;
 use crate::api::dispatch::{Call, Flow};
 use crate::config::topic::TopicConfig;
+use crate::security::{Access, Operation, Resource};
 use crate::state::{BrokerState, TopicAdmission, TopicRefusal, TopicSpec};
 use crate::storage::in_words;
 use crate::storage::names::check_topic_name;
@@ -36,9 +37,13 @@ type Outcome = (CreatableTopicResult, Option<Box<TopicConfig>>);
 pub(crate) fn handle(mut call: Call, request: CreateTopicsRequest) -> Flow {
     call.responder.charge(request.topics.len() * DESCRIPTION_BYTES);
     blocking(move || {
-        let outcomes = create(&call.broker, request);
+        let (access, version) = (call.access(), call.version());
+        let outcomes = create(&call, &access, request);
         let inherited = Inherited::all(&call.broker);
         let result = |(result, config): Outcome| match config {
+            Some(_) if !access.is_allowed_quietly(Operation::DescribeConfigs, Resource::Topic(&result.name)) => {
+                undescribed(result, version)
+            }
             Some(config) => CreatableTopicResult { configs: Some(describe(&config, &inherited)), ..result },
             None => result,
         };
@@ -46,7 +51,8 @@ pub(crate) fn handle(mut call: Call, request: CreateTopicsRequest) -> Flow {
     })
 }
 
-fn create(broker: &BrokerState, request: CreateTopicsRequest) -> Vec<Outcome> {
+fn create(call: &Call, access: &Access, request: CreateTopicsRequest) -> Vec<Outcome> {
+    let broker = &*call.broker;
     let named = times_named(request.topics.iter().map(|topic| topic.name.clone()));
     let is_too_large = partitions_wanted(broker, &request) > PARTITIONS_MAX;
     let mut admission = TopicAdmission::new(broker);
@@ -57,6 +63,7 @@ fn create(broker: &BrokerState, request: CreateTopicsRequest) -> Vec<Outcome> {
         .map(|topic| {
             let name = topic.name.clone();
             let checked = once(&named, &name).and_then(|()| {
+                access.authorize_creation(&name)?;
                 if is_too_large {
                     let message = format!("one request can create at most {PARTITIONS_MAX} partitions");
                     return Err((ErrorCode::PolicyViolation, message));
@@ -182,6 +189,18 @@ fn refused(name: String, (code, message): Refusal) -> CreatableTopicResult {
 
 fn accepted(name: String, num_partitions: i32) -> CreatableTopicResult {
     CreatableTopicResult { name, num_partitions, replication_factor: 1, error_message: None, ..Default::default() }
+}
+
+/// The result for a client that may create a topic but not see its settings, which responses have from version 5 on.
+fn undescribed(result: CreatableTopicResult, version: i16) -> CreatableTopicResult {
+    let topic_config_error_code = if version >= 5 { ErrorCode::TopicAuthorizationFailed.code() } else { 0 };
+    CreatableTopicResult {
+        topic_config_error_code,
+        num_partitions: -1,
+        replication_factor: -1,
+        configs: Some(Vec::new()),
+        ..result
+    }
 }
 
 fn describe(config: &TopicConfig, inherited: &[Inherited]) -> Vec<CreatableTopicConfigs> {

@@ -18,6 +18,7 @@ use crate::api::dispatch::{Call, Flow};
 use crate::clock::now_ms;
 use crate::metadata::catalogue::Topic;
 use crate::partition::Partition;
+use crate::security::{Operation, Resource};
 use crate::state::BrokerState;
 use crate::storage::in_words;
 
@@ -31,9 +32,11 @@ pub(crate) fn handle(call: Call, request: DeleteRecordsRequest) -> Flow {
         let held = call.broker.hold_changes();
         let topics = call.broker.topics.snapshot();
         let answer = |asked: DeleteRecordsTopic| {
+            let authorized = call.authorize(Operation::Delete, Resource::Topic(&asked.name)).map_err(ErrorCode::from);
             let topic = topics.by_name(&asked.name);
             let partitions = asked.partitions.iter().map(|partition| {
-                let (low_watermark, error_code) = match plan(topic.map(AsRef::as_ref), partition) {
+                let planned = authorized.and_then(|()| plan(topic.map(AsRef::as_ref), partition));
+                let (low_watermark, error_code) = match planned {
                     Ok(log_start_offset) => (log_start_offset, ErrorCode::None),
                     Err(code) => (NO_OFFSET, code),
                 };

@@ -15,6 +15,7 @@ use super::blocking;
 use super::config_resources::{Refusal, coded, once, times_named};
 use crate::api::dispatch::{Call, Flow};
 use crate::metadata::catalogue::{Topic, TopicsSnapshot};
+use crate::security::{Access, Operation, Resource};
 use crate::state::BrokerState;
 use crate::storage::in_words;
 
@@ -24,7 +25,7 @@ pub(crate) fn handle(call: Call, mut request: DeleteTopicsRequest) -> Flow {
     request.topics.extend(named);
     blocking(move || {
         let responses = match call.broker.config.delete_topics {
-            true => delete_all(&call.broker, &request.topics),
+            true => delete_all(&call.broker, &call.access(), &request.topics),
             false => request.topics.into_iter().map(|topic| disabled(topic, call.version())).collect(),
         };
         call.answer(&DeleteTopicsResponse { throttle_time_ms: 0, responses });
@@ -42,12 +43,12 @@ fn disabled(topic: DeleteTopicState, version: i16) -> DeletableTopicResult {
 /// A topic as it was asked for, or, where there is one, as it is.
 type Key = (Option<String>, Uuid);
 
-fn delete_all(broker: &BrokerState, asked: &[DeleteTopicState]) -> Vec<DeletableTopicResult> {
+fn delete_all(broker: &BrokerState, access: &Access, asked: &[DeleteTopicState]) -> Vec<DeletableTopicResult> {
     let topics = broker.topics.snapshot();
-    let found: Vec<_> = asked.iter().map(|asked| find(&topics, asked)).collect();
+    let found: Vec<_> = asked.iter().map(|asked| find(&topics, access, asked)).collect();
     let key = |(asked, found): (&DeleteTopicState, &Result<Arc<Topic>, Refusal>)| match found {
         Ok(topic) => (Some(topic.name.to_string()), topic.id),
-        Err(_) => (asked.name.clone(), asked.topic_id),
+        Err(_) => (asked.name.clone().or_else(|| visible_name(&topics, access, asked.topic_id)), asked.topic_id),
     };
     let keys: Vec<Key> = asked.iter().zip(&found).map(key).collect();
     let named = times_named(keys.iter().cloned());
@@ -62,13 +63,32 @@ fn delete_all(broker: &BrokerState, asked: &[DeleteTopicState]) -> Vec<Deletable
     each.map(result).collect()
 }
 
-fn find(topics: &TopicsSnapshot, asked: &DeleteTopicState) -> Result<Arc<Topic>, Refusal> {
+/// The name of a topic, if the client may describe it.
+fn visible_name(topics: &TopicsSnapshot, access: &Access, id: Uuid) -> Option<String> {
+    let name = &topics.by_id(&id)?.name;
+    access.is_allowed_quietly(Operation::Describe, Resource::Topic(name)).then(|| name.to_string())
+}
+
+/// Finds a topic that the client may delete. Delete on the cluster allows that for every topic.
+fn find(topics: &TopicsSnapshot, access: &Access, asked: &DeleteTopicState) -> Result<Arc<Topic>, Refusal> {
+    let deletes_all = access.is_allowed_quietly(Operation::Delete, Resource::Cluster);
+    let authorize =
+        |operation, name: &str| if deletes_all { Ok(()) } else { access.authorize(operation, Resource::Topic(name)) };
     let found = match (&asked.name, asked.topic_id.is_nil()) {
-        (Some(name), true) => topics.by_name(name).ok_or(ErrorCode::UnknownTopicOrPartition),
+        (Some(name), true) => {
+            // The same error as for an existing topic, because existence is revealed only with Describe.
+            if !access.is_allowed_quietly(Operation::Describe, Resource::Topic(name)) {
+                authorize(Operation::Delete, name)?;
+                authorize(Operation::Describe, name)?;
+            }
+            topics.by_name(name).ok_or(ErrorCode::UnknownTopicOrPartition)
+        }
         (None, false) => topics.by_id(&asked.topic_id).ok_or(ErrorCode::UnknownTopicId),
         _ => return Err((ErrorCode::InvalidRequest, "specify either the topic name or the topic id".to_owned())),
     };
-    found.cloned().map_err(|code| (code, "topic does not exist".to_owned()))
+    let topic = found.map_err(|code| (code, "topic does not exist".to_owned()))?;
+    authorize(Operation::Delete, &topic.name)?;
+    Ok(Arc::clone(topic))
 }
 
 fn delete(broker: &BrokerState, topic: &Topic) -> Result<(), Refusal> {

@@ -9,6 +9,7 @@ use pillion_wire::messages::describe_client_quotas::ComponentData;
 use pillion_wire::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
 
 use crate::api::dispatch::{Call, Flow};
+use crate::security::{Operation, Resource};
 
 const EXACT: i8 = 0;
 const DEFAULT: i8 = 1;
@@ -18,7 +19,11 @@ const ENTITY_TYPES: [&str; 3] = ["user", "client-id", ADDRESS];
 
 /// Answers.
 pub(crate) fn handle(call: Call, request: DescribeClientQuotasRequest) -> Flow {
-    let response = match check(&request.components) {
+    let response = match call
+        .authorize(Operation::DescribeConfigs, Resource::Cluster)
+        .map_err(Into::into)
+        .and_then(|()| check(&request.components))
+    {
         Ok(()) => DescribeClientQuotasResponse { entries: Some(Vec::new()), ..DescribeClientQuotasResponse::default() },
         Err((code, message)) => DescribeClientQuotasResponse {
             error_code: code.code(),

@@ -7,7 +7,7 @@ use pillion_wire::ErrorCode;
 use pillion_wire::messages::describe_cluster::DescribeClusterBroker;
 use pillion_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
 
-use super::permitted_operations::{NOT_ASKED, ON_CLUSTER};
+use super::permitted_operations::on_cluster;
 use crate::api::dispatch::{Call, Flow};
 
 const BROKERS: i8 = 1;
@@ -41,11 +41,7 @@ pub(crate) fn handle(call: Call, request: DescribeClusterRequest) -> Flow {
             port: i32::from(listener.advertised_port),
             ..DescribeClusterBroker::default()
         }],
-        cluster_authorized_operations: if request.include_cluster_authorized_operations {
-            ON_CLUSTER
-        } else {
-            NOT_ASKED
-        },
+        cluster_authorized_operations: on_cluster(&call.access(), request.include_cluster_authorized_operations),
         ..DescribeClusterResponse::default()
     };
     call.answer(&response)

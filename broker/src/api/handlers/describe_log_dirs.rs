@@ -14,10 +14,16 @@ use super::blocking;
 use crate::api::dispatch::{Call, Flow};
 use crate::metadata::catalogue::Topic;
 use crate::partition::Partition;
+use crate::security::{Operation, Resource};
 use crate::state::BrokerState;
 
 /// Answers; the disk is asked for its space, which may take a while.
 pub(crate) fn handle(call: Call, request: DescribeLogDirsRequest) -> Flow {
+    if let Err(denied) = call.authorize(Operation::Describe, Resource::Cluster) {
+        // Before version 3 there is no error code, and clients take the empty result for a denial.
+        let error_code = if call.version() >= 3 { denied.code() } else { 0 };
+        return call.answer(&DescribeLogDirsResponse { error_code, ..DescribeLogDirsResponse::default() });
+    }
     blocking(move || {
         let result = describe(&call.broker, &request);
         call.answer(&DescribeLogDirsResponse { results: vec![result], ..DescribeLogDirsResponse::default() });

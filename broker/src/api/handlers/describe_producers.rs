@@ -7,19 +7,22 @@ use pillion_wire::messages::describe_producers::{PartitionResponse, ProducerStat
 use pillion_wire::messages::{DescribeProducersRequest, DescribeProducersResponse};
 
 use crate::api::dispatch::{Call, Flow};
-use crate::state::BrokerState;
+use crate::security::{Operation, Resource};
 use crate::storage::log::ProducerSnapshotEntry;
 
 /// Answers from memory.
 pub(crate) fn handle(call: Call, request: DescribeProducersRequest) -> Flow {
     let mut seen = HashSet::new();
-    let topics = request.topics.iter().map(|topic| of_topic(&call.broker, topic, &mut seen)).collect();
+    let topics = request.topics.iter().map(|topic| of_topic(&call, topic, &mut seen)).collect();
     call.answer(&DescribeProducersResponse { topics, ..DescribeProducersResponse::default() })
 }
 
 /// A partition named again, which is in `seen`, is not told again: each may have thousands of producers.
-fn of_topic<'a>(broker: &BrokerState, asked: &'a TopicRequest, seen: &mut HashSet<(&'a str, i32)>) -> TopicResponse {
-    let topic = broker.topics.by_name(&asked.name);
+fn of_topic<'a>(call: &Call, asked: &'a TopicRequest, seen: &mut HashSet<(&'a str, i32)>) -> TopicResponse {
+    let denied = call.authorize(Operation::Read, Resource::Topic(&asked.name)).err();
+    let topic = call.broker.topics.by_name(&asked.name).filter(|_| denied.is_none());
+    let unknown = || (ErrorCode::UnknownTopicOrPartition, "this server does not host this topic-partition".to_owned());
+    let (error, message) = denied.map_or_else(unknown, Into::into);
     let partitions = asked
         .partition_indexes
         .iter()
@@ -33,8 +36,8 @@ fn of_topic<'a>(broker: &BrokerState, asked: &'a TopicRequest, seen: &mut HashSe
             },
             None => PartitionResponse {
                 partition_index: index,
-                error_code: ErrorCode::UnknownTopicOrPartition.code(),
-                error_message: Some("this server does not host this topic-partition".to_owned()),
+                error_code: error.code(),
+                error_message: Some(message.clone()),
                 ..PartitionResponse::default()
             },
         })

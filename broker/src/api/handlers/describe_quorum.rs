@@ -9,11 +9,19 @@ use pillion_wire::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use super::blocking;
 use crate::api::dispatch::{Call, Flow};
 use crate::clock::now_ms;
+use crate::security::{Operation, Resource};
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// Answers; the catalogue may be busy with a change for a while.
 pub(crate) fn handle(call: Call, request: DescribeQuorumRequest) -> Flow {
+    if let Err(denied) = call.authorize(Operation::Describe, Resource::Cluster) {
+        return call.answer(&DescribeQuorumResponse {
+            error_code: denied.code(),
+            error_message: denied.message(),
+            ..Default::default()
+        });
+    }
     blocking(move || {
         let response = describe(&call, &request);
         call.answer(&response);

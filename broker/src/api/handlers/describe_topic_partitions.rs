@@ -12,9 +12,9 @@ use pillion_wire::messages::describe_topic_partitions::{
 use pillion_wire::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
 
 use super::metadata::replicas_of;
-use super::permitted_operations::ON_TOPIC;
 use crate::api::dispatch::{Call, Flow};
 use crate::metadata::catalogue::{Topic, TopicsSnapshot};
+use crate::security::{Operation, Resource};
 use crate::state::BrokerState;
 use crate::storage::names::check_topic_name;
 
@@ -32,13 +32,27 @@ pub(crate) fn handle(call: Call, request: DescribeTopicPartitionsRequest) -> Flo
     let limit = usize::try_from(request.response_partition_limit).unwrap_or(0).clamp(1, PAGE_MAX);
     let mut page = Page { left: limit, topics: Vec::new(), next: None };
     let begin = request.cursor.as_ref();
+    let (access, mut denied) = (call.access(), Vec::new());
     for name in names {
+        if request.topics.is_empty() {
+            if !access.is_allowed_quietly(Operation::Describe, Resource::Topic(name)) {
+                continue;
+            }
+        } else if let Err(error) = access.authorize(Operation::Describe, Resource::Topic(name)) {
+            denied.push(failed(name, error.into()));
+            continue;
+        }
         let first = begin.filter(|cursor| cursor.topic_name == name).map_or(0, |cursor| cursor.partition_index);
         if !page.add(broker, &topics, name, first) {
             break;
         }
     }
-    let Page { topics, next, .. } = page;
+    let Page { mut topics, next, .. } = page;
+    for topic in &mut topics {
+        let name = topic.name.as_deref().unwrap_or_default();
+        topic.topic_authorized_operations = access.authorized_operations(Resource::Topic(name));
+    }
+    topics.append(&mut denied);
     call.answer(&DescribeTopicPartitionsResponse { throttle_time_ms: 0, topics, next_cursor: next })
 }
 
@@ -60,12 +74,7 @@ fn names<'a>(
 
 /// The answer to a request that makes no sense: every topic with the error.
 fn refused(request: &DescribeTopicPartitionsRequest, code: ErrorCode) -> DescribeTopicPartitionsResponse {
-    let topic = |name: &String| DescribeTopicPartitionsResponseTopic {
-        error_code: code.code(),
-        name: Some(name.clone()),
-        ..DescribeTopicPartitionsResponseTopic::default()
-    };
-    let topics = request.topics.iter().map(|topic| &topic.name).map(topic).collect();
+    let topics = request.topics.iter().map(|topic| failed(&topic.name, code)).collect();
     DescribeTopicPartitionsResponse { topics, ..DescribeTopicPartitionsResponse::default() }
 }
 
@@ -124,7 +133,6 @@ fn describe(broker: &BrokerState, topic: &Topic, indexes: &[i32]) -> DescribeTop
         topic_id: topic.id,
         is_internal: topic.is_internal(),
         partitions: indexes.iter().map(partition).collect(),
-        topic_authorized_operations: ON_TOPIC,
         ..DescribeTopicPartitionsResponseTopic::default()
     }
 }
@@ -132,10 +140,13 @@ fn describe(broker: &BrokerState, topic: &Topic, indexes: &[i32]) -> DescribeTop
 fn missing(name: &str) -> DescribeTopicPartitionsResponseTopic {
     let is_valid = check_topic_name(name).is_ok();
     let code = if is_valid { ErrorCode::UnknownTopicOrPartition } else { ErrorCode::InvalidTopicException };
+    failed(name, code)
+}
+
+fn failed(name: &str, code: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
     DescribeTopicPartitionsResponseTopic {
         error_code: code.code(),
         name: Some(name.to_owned()),
-        topic_authorized_operations: ON_TOPIC,
         ..DescribeTopicPartitionsResponseTopic::default()
     }
 }

@@ -9,6 +9,7 @@ use pillion_wire::messages::{ElectLeadersRequest, ElectLeadersResponse};
 
 use crate::api::dispatch::{Call, Flow};
 use crate::metadata::catalogue::TopicsSnapshot;
+use crate::security::{Operation, Resource};
 
 /// Preferred and unclean.
 const ELECTION_TYPES: [i8; 2] = [0, 1];
@@ -16,13 +17,14 @@ const ELECTION_TYPES: [i8; 2] = [0, 1];
 /// Answers.
 pub(crate) fn handle(call: Call, request: ElectLeadersRequest) -> Flow {
     let topics = call.broker.topics.snapshot();
-    let unknown = (!ELECTION_TYPES.contains(&request.election_type)).then(|| {
-        let message = format!("unknown election type {}", request.election_type);
-        (ErrorCode::InvalidRequest, message)
-    });
+    let refusal = match call.authorize(Operation::Alter, Resource::Cluster) {
+        Err(denied) => Some(denied.into()),
+        Ok(()) if ELECTION_TYPES.contains(&request.election_type) => None,
+        Ok(()) => Some((ErrorCode::InvalidRequest, format!("unknown election type {}", request.election_type))),
+    };
     let result = |asked: &TopicPartitions| {
         let partition = |index: &i32| {
-            let (code, message) = unknown.clone().unwrap_or_else(|| outcome(&topics, &asked.topic, *index));
+            let (code, message) = refusal.clone().unwrap_or_else(|| outcome(&topics, &asked.topic, *index));
             PartitionResult { partition_id: *index, error_code: code.code(), error_message: Some(message) }
         };
         let partition_result = asked.partitions.iter().map(partition).collect();
@@ -30,10 +32,11 @@ pub(crate) fn handle(call: Call, request: ElectLeadersRequest) -> Flow {
     };
     let replica_election_results = match &request.topic_partitions {
         Some(asked) => asked.iter().map(result).collect(),
+        None if refusal.is_some() => Vec::new(),
         None => topics.sorted().iter().map(|topic| none_held(&topic.name)).collect(),
     };
     // Version 0 has no place for an error of the whole.
-    let error_code = unknown.as_ref().filter(|_| call.version() >= 1).map_or(0, |(code, _)| code.code());
+    let error_code = refusal.as_ref().filter(|_| call.version() >= 1).map_or(0, |(code, _)| code.code());
     call.answer(&ElectLeadersResponse { throttle_time_ms: 0, error_code, replica_election_results })
 }
 

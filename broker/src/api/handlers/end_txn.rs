@@ -14,6 +14,7 @@ use crate::api::dispatch::{Call, Flow};
 use crate::api::network::Responder;
 use crate::coordinator::transactions::action::Answer;
 use crate::coordinator::transactions::event::{End, ProducerIdentity, Protocol};
+use crate::security::{Operation, Resource};
 use crate::state::BrokerState;
 
 /// The version from which on there is PRODUCER_FENCED.
@@ -23,6 +24,9 @@ const EPOCH_BUMP_SINCE: i16 = 5;
 
 /// Decides it.
 pub(crate) fn handle(call: Call, request: EndTxnRequest) -> Flow {
+    if let Err(denied) = call.authorize(Operation::Write, Resource::TransactionalId(&request.transactional_id)) {
+        return call.answer(&refusal(denied.into()));
+    }
     let version = call.version();
     ask(call.broker, request, version, None, call.responder);
     Flow::Done

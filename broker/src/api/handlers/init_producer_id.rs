@@ -14,6 +14,7 @@ use crate::api::dispatch::{Call, Flow};
 use crate::api::network::Responder;
 use crate::coordinator::transactions::action::Answer;
 use crate::coordinator::transactions::event::{Init, ProducerIdentity};
+use crate::security::{Operation, Resource};
 use crate::state::BrokerState;
 
 /// The version from which on there is PRODUCER_FENCED.
@@ -21,6 +22,13 @@ const FENCED_SINCE: i16 = 4;
 
 /// Gives out an id, which may wait for a block of them to become durable.
 pub(crate) fn handle(call: Call, request: InitProducerIdRequest) -> Flow {
+    let authorized = match &request.transactional_id {
+        Some(id) => call.authorize(Operation::Write, Resource::TransactionalId(id)),
+        None => call.access().authorize_idempotence(),
+    };
+    if let Err(denied) = authorized {
+        return call.answer(&refusal(denied.into()));
+    }
     let current = match (request.producer_id, request.producer_epoch) {
         (-1, -1) => None,
         // An epoch without an id, or the other way round: Kafka's word for it, too.

@@ -19,7 +19,7 @@ use super::blocking;
 use super::leader_epoch::check_leader_epoch;
 use crate::api::dispatch::{Call, Flow};
 use crate::partition::{Isolation, Partition};
-use crate::state::BrokerState;
+use crate::security::{Operation, Resource};
 use crate::storage::log::TimestampedOffset;
 
 const LATEST: i64 = -1;
@@ -35,22 +35,25 @@ pub(crate) fn handle(call: Call, request: ListOffsetsRequest) -> Flow {
         |partition: &ListOffsetsPartition| partition.timestamp >= 0 || partition.timestamp == MAX_TIMESTAMP;
     if request.topics.iter().flat_map(|topic| &topic.partitions).any(looks_inside) {
         return blocking(move || {
-            let response = list(&call.broker, &request, call.version());
+            let response = list(&call, &request);
             call.answer(&response);
         });
     }
-    let response = list(&call.broker, &request, call.version());
+    let response = list(&call, &request);
     call.answer(&response)
 }
 
-fn list(broker: &BrokerState, request: &ListOffsetsRequest, version: i16) -> ListOffsetsResponse {
+fn list(call: &Call, request: &ListOffsetsRequest) -> ListOffsetsResponse {
+    let (broker, version) = (&call.broker, call.version());
     let repeated = repeated(request);
     let topics = request.topics.iter().map(|asked| {
+        let authorized = call.authorize(Operation::Describe, Resource::Topic(&asked.name)).map_err(ErrorCode::from);
         let topic = broker.topics.by_name(&asked.name);
         let partitions = asked.partitions.iter().map(|partition| {
             let index = partition.partition_index;
             let held = topic.as_ref().and_then(|topic| topic.partition(index));
-            let found = check_version(partition.timestamp, version)
+            let found = authorized
+                .and_then(|()| check_version(partition.timestamp, version))
                 .and_then(|()| match repeated.contains(&(asked.name.as_str(), index)) {
                     true => Err(ErrorCode::InvalidRequest),
                     false => Ok(()),

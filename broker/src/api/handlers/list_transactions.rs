@@ -16,6 +16,7 @@ use crate::api::dispatch::{Call, Flow};
 use crate::clock::now_ms;
 use crate::coordinator::transactions::shard::{Listed, TransactionShard};
 use crate::coordinator::transactions::state::TransactionState;
+use crate::security::{Access, Operation, Resource};
 
 /// Bytes of a pattern. Longer ones are refused: compiling takes time.
 const PATTERN_BYTES_MAX: usize = 1024;
@@ -29,6 +30,7 @@ struct Filter {
     producer_ids: HashSet<i64>,
     lasted_longer_ms: i64,
     pattern: Option<Regex>,
+    access: Access,
 }
 
 /// Answers once all that is told is durable.
@@ -50,6 +52,7 @@ pub(crate) fn handle(call: Call, request: ListTransactionsRequest) -> Flow {
         producer_ids: request.producer_id_filters.into_iter().collect(),
         lasted_longer_ms: request.duration_filter,
         pattern,
+        access: call.access(),
     });
     let mut response = ListTransactionsResponse { unknown_state_filters, ..ListTransactionsResponse::default() };
     let shards: Vec<_> = call.broker.transactions.shards().cloned().collect();
@@ -94,6 +97,7 @@ impl Filter {
         (self.states.is_empty() || self.states.contains(&Some(listed.state)))
             && (self.producer_ids.is_empty() || self.producer_ids.contains(&listed.producer_id))
             && (self.lasted_longer_ms < 0 || listed.lasted_ms > self.lasted_longer_ms)
+            && self.access.is_allowed_quietly(Operation::Describe, Resource::TransactionalId(&listed.transactional_id))
             && self.pattern.as_ref().is_none_or(|pattern| pattern.is_match(&listed.transactional_id))
     }
 }

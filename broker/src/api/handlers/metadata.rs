@@ -4,9 +4,9 @@
 //! the client and `auto.create.topics.enable` allow it, after they were answered as unknown: so does Kafka, and clients
 //! ask again. Whoever looks whether a topic is gone hears that it is. A topic named twice is described once. Versions
 //! 10 and 11 have topics' ids but cannot be asked by them. A topic that the broker's limits have no room for is reported
-//! with POLICY_VIOLATION.
+//! with POLICY_VIOLATION. Without Describe, the response for a name is the same whether or not the topic exists.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use pillion_wire::ErrorCode;
@@ -16,11 +16,12 @@ use pillion_wire::messages::metadata::{
 use pillion_wire::messages::{MetadataRequest, MetadataResponse};
 
 use super::blocking;
-use super::permitted_operations::{NOT_ASKED, ON_CLUSTER, ON_TOPIC};
+use super::permitted_operations::{NOT_ASKED, on_cluster};
 use crate::api::dispatch::{Call, Flow};
 use crate::config::topic::TopicConfig;
 use crate::metadata::catalogue::Topic;
 use crate::partition::Partition;
+use crate::security::{Access, Operation, Resource};
 use crate::state::{BrokerState, TopicAdmission, TopicChangeError, TopicRefusal, TopicSpec};
 use crate::storage::in_words;
 use crate::storage::names::check_topic_name;
@@ -31,12 +32,16 @@ pub(crate) fn handle(call: Call, request: MetadataRequest) -> Flow {
     if matches!(call.version(), 10 | 11) && request.topics.iter().flatten().any(is_by_id) {
         return call.answer(&refused(&request));
     }
-    let (missing, over_limit) = missing_topics(&call, &request);
-    let mut response = describe(&call, &request);
-    let unknown =
-        response.topics.iter_mut().filter(|topic| topic.error_code == ErrorCode::UnknownTopicOrPartition.code());
-    for topic in unknown.filter(|topic| topic.name.as_deref().is_some_and(|name| over_limit.contains(name))) {
-        topic.error_code = ErrorCode::PolicyViolation.code();
+    let access = call.access();
+    let (missing, refusals) = missing_topics(&call.broker, &access, &request);
+    let mut response = describe(&call, &access, &request);
+    let unknown = [ErrorCode::UnknownTopicOrPartition.code(), ErrorCode::InvalidTopicException.code()];
+    for topic in response.topics.iter_mut().filter(|topic| unknown.contains(&topic.error_code)) {
+        let Some(error) = topic.name.as_deref().and_then(|name| refusals.get(name)) else { continue };
+        topic.error_code = error.code();
+        if *error == ErrorCode::TopicAuthorizationFailed {
+            topic.topic_authorized_operations = NOT_ASKED;
+        }
     }
     if missing.is_empty() {
         return call.answer(&response);
@@ -73,18 +78,22 @@ fn refused(request: &MetadataRequest) -> MetadataResponse {
 }
 
 /// Topics to make: asked for by a valid name, unknown, and allowed to be made. The broker's own are made by those who
-/// use them, with settings of their own. Also returns the names that the broker's limits have no room for.
-fn missing_topics<'a>(call: &Call, request: &'a MetadataRequest) -> (Vec<TopicSpec>, HashSet<&'a str>) {
-    let broker = &call.broker;
+/// use them, with settings of their own. Also returns the errors of names that the ACLs or the broker's limits refuse.
+fn missing_topics<'a>(
+    broker: &BrokerState,
+    access: &Access,
+    request: &'a MetadataRequest,
+) -> (Vec<TopicSpec>, HashMap<&'a str, ErrorCode>) {
     if !broker.config.auto_create_topics || !request.allow_auto_topic_creation {
         return Default::default();
     }
     let topics = broker.topics.snapshot();
     let by_name = request.topics.iter().flatten().filter(|topic| topic.topic_id.is_nil());
     let names = by_name.filter_map(|topic| topic.name.as_deref());
-    let may_be_made =
-        |name: &&str| topics.by_name(name).is_none() && check_topic_name(name).is_ok() && !is_reserved(name);
-    let mut names: Vec<_> = names.filter(may_be_made).collect();
+    let is_missing = |name: &&str| {
+        topics.by_name(name).is_none() && access.is_allowed_quietly(Operation::Describe, Resource::Topic(name))
+    };
+    let mut names: Vec<_> = names.filter(is_missing).collect();
     names.sort_unstable();
     names.dedup();
     let spec = |name: &str| TopicSpec {
@@ -92,49 +101,61 @@ fn missing_topics<'a>(call: &Call, request: &'a MetadataRequest) -> (Vec<TopicSp
         partitions: broker.config.default_partitions,
         config: TopicConfig::inherited(&broker.topic_defaults()),
     };
-    let (mut admission, mut missing, mut over_limit) = (TopicAdmission::new(broker), Vec::new(), HashSet::new());
+    let (mut admission, mut missing, mut refusals) = (TopicAdmission::new(broker), Vec::new(), HashMap::new());
     for name in names {
-        let spec = spec(name);
-        if let Err(TopicRefusal::Limit(_)) = admission.admit(&spec) {
-            over_limit.insert(name);
-        } else {
-            missing.push(spec);
+        if let Err(denied) = access.authorize_creation(name) {
+            refusals.insert(name, denied.into());
+        } else if check_topic_name(name).is_ok() && !is_reserved(name) {
+            let spec = spec(name);
+            if let Err(TopicRefusal::Limit(_)) = admission.admit(&spec) {
+                refusals.insert(name, ErrorCode::PolicyViolation);
+            } else {
+                missing.push(spec);
+            }
         }
     }
-    (missing, over_limit)
+    (missing, refusals)
 }
 
-fn describe(call: &Call, request: &MetadataRequest) -> MetadataResponse {
+fn describe(call: &Call, access: &Access, request: &MetadataRequest) -> MetadataResponse {
     let broker = &call.broker;
     let listener = &call.session.listener;
     let topics = broker.topics.snapshot();
     let all = request.topics.is_none() || (call.version() == 0 && request.topics.as_ref().is_some_and(Vec::is_empty));
     let mut seen = HashSet::new();
     let mut topics: Vec<_> = if all {
-        topics.all().map(|topic| describe_topic(broker, topic)).collect()
+        let visible =
+            topics.all().filter(|topic| access.is_allowed_quietly(Operation::Describe, Resource::Topic(&topic.name)));
+        visible.map(|topic| describe_topic(broker, topic)).collect()
     } else {
-        let found = |asked: &MetadataRequestTopic| match &asked.name {
-            Some(name) if asked.topic_id.is_nil() => topics.by_name(name).cloned(),
-            _ => topics.by_id(&asked.topic_id).cloned(),
+        let describe = |asked: &MetadataRequestTopic| {
+            let name = asked.name.as_deref().filter(|_| asked.topic_id.is_nil());
+            let found = name.map_or_else(|| topics.by_id(&asked.topic_id), |name| topics.by_name(name));
+            let known_name = name.or(found.map(|topic| &*topic.name));
+            let is_denied =
+                known_name.is_some_and(|name| !access.is_allowed(Operation::Describe, Resource::Topic(name)));
+            let found = found.filter(|_| !is_denied);
+            let key = found.map_or_else(|| (asked.topic_id, asked.name.clone()), |topic| (topic.id, None));
+            seen.insert(key).then(|| match found {
+                Some(topic) => describe_topic(broker, topic),
+                None if is_denied => MetadataResponseTopic {
+                    error_code: ErrorCode::TopicAuthorizationFailed.code(),
+                    name: name.map(str::to_owned),
+                    ..unknown(asked)
+                },
+                None => unknown(asked),
+            })
         };
-        let asked = request.topics.iter().flatten().map(|asked| (asked, found(asked)));
-        let once = asked.filter(|(asked, found)| {
-            let id = found.as_ref().map_or(asked.topic_id, |topic| topic.id);
-            seen.insert((id, asked.name.clone().filter(|_| found.is_none())))
-        });
-        let described = once.map(|(asked, found)| match found {
-            Some(topic) => describe_topic(broker, &topic),
-            None => unknown(asked),
-        });
-        described.collect()
+        request.topics.iter().flatten().filter_map(describe).collect()
     };
     if request.include_topic_authorized_operations {
-        // What may be done to a topic that has no name is not known.
-        let named = topics.iter_mut().filter(|topic| topic.name.is_some());
-        named.for_each(|topic| topic.topic_authorized_operations = ON_TOPIC);
+        for topic in topics.iter_mut().filter(|topic| topic.error_code != ErrorCode::TopicAuthorizationFailed.code()) {
+            if let Some(name) = &topic.name {
+                topic.topic_authorized_operations = access.authorized_operations(Resource::Topic(name));
+            }
+        }
     }
-    let cluster_authorized_operations =
-        if request.include_cluster_authorized_operations { ON_CLUSTER } else { NOT_ASKED };
+    let cluster_authorized_operations = on_cluster(access, request.include_cluster_authorized_operations);
     MetadataResponse {
         brokers: vec![MetadataResponseBroker {
             node_id: broker.config.node_id,

@@ -10,14 +10,19 @@ use pillion_wire::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochRe
 use super::leader_epoch::check_leader_epoch;
 use crate::api::dispatch::{Call, Flow};
 use crate::metadata::catalogue::Topic;
+use crate::security::{Operation, Resource};
 
 /// Answers.
 pub(crate) fn handle(call: Call, request: OffsetForLeaderEpochRequest) -> Flow {
     let leader_epoch = call.broker.leader_epoch();
+    let access = call.access();
+    let is_broker = access.is_allowed_quietly(Operation::ClusterAction, Resource::Cluster);
     let topics = request.topics.into_iter().map(|asked| {
+        let is_allowed = is_broker || access.is_allowed(Operation::Describe, Resource::Topic(&asked.topic));
         let topic = call.broker.topics.by_name(&asked.topic);
         let partitions = asked.partitions.iter().map(|partition| {
             let (code, epoch, end_offset) = match end_of_epoch(topic.as_deref(), partition, leader_epoch) {
+                _ if !is_allowed => (ErrorCode::TopicAuthorizationFailed, -1, -1),
                 Ok((epoch, end_offset)) => (ErrorCode::None, epoch, end_offset),
                 Err(code) => (code, -1, -1),
             };

@@ -28,6 +28,7 @@ use crate::clock::now_ms;
 use crate::metadata::catalogue::Topic;
 use crate::partition::validate::{Admission, Allowance, Rejection, admit};
 use crate::partition::{AppendError, Partition};
+use crate::security::{Access, Denied, Operation, Resource};
 use crate::spans;
 use crate::state::BrokerState;
 use crate::storage::decompression::WAIT_MAX;
@@ -36,6 +37,8 @@ use transactional::Gate;
 
 /// Records at fault that an answer names, all batches together: a hundred bytes can hold thousands of them.
 const RECORDS_NAMED_MAX: usize = 1_000;
+/// The first version that names topics by id.
+const BY_ID: i16 = 13;
 const ACKS_ALL: i16 = -1;
 const ACKS_NONE: i16 = 0;
 const ACKS_LEADER: i16 = 1;
@@ -60,6 +63,10 @@ enum Way {
 
 /// Appends at once, unless the disk is behind.
 pub(crate) fn handle(call: Call, request: ProduceRequest) -> Flow {
+    if let Err(denied) = transactional::authorize(&call, &request) {
+        produce(call, request, Gate::Denied(denied), Instant::now());
+        return Flow::Done;
+    }
     let way = request.topic_data.iter().fold(Way::Inline, |way, data| way.and(way_of(&call, data)));
     let addition = transactional::addition(&call, &request);
     let is_over = call.broker.partitions.dirty.is_over(call.bytes());
@@ -116,6 +123,12 @@ fn find_topic(broker: &BrokerState, data: &TopicProduceData) -> Option<Arc<Topic
     }
 }
 
+/// Authorizes writing to a topic, whether or not it exists. An unknown id has no name to authorize.
+fn authorize(access: &Access, version: i16, data: &TopicProduceData, topic: Option<&Topic>) -> Result<(), Denied> {
+    let name = topic.map(|topic| &*topic.name).or((version < BY_ID).then_some(&data.name));
+    name.map_or(Ok(()), |name| access.authorize(Operation::Write, Resource::Topic(name)))
+}
+
 /// What one topic's appends wait for.
 fn way_of(call: &Call, data: &TopicProduceData) -> Way {
     let Some(topic) = find_topic(&call.broker, data) else { return Way::Inline };
@@ -149,8 +162,15 @@ fn produce(call: Call, request: ProduceRequest, gate: Gate, deadline: Instant) {
     let (mut appended, mut spans) = (Vec::new(), Vec::new());
     let mut responses = Vec::with_capacity(request.topic_data.len());
     let mut records_named_left = RECORDS_NAMED_MAX;
+    let access = call.access();
     for data in request.topic_data {
         let topic = find_topic(&call.broker, &data);
+        if let Some(denied) =
+            gate.denial().or_else(|| authorize(&access, call.version(), &data, topic.as_deref()).err())
+        {
+            responses.push(denial(data, denied));
+            continue;
+        }
         let mut partition_responses = Vec::with_capacity(data.partition_data.len());
         for partition_data in data.partition_data {
             let index = partition_data.index;
@@ -190,21 +210,24 @@ fn produce(call: Call, request: ProduceRequest, gate: Gate, deadline: Instant) {
         }
         responses.push(TopicProduceResponse { name: data.name, topic_id: data.topic_id, partition_responses });
     }
-    let response = ProduceResponse { responses, ..ProduceResponse::default() };
-    match request.acks {
-        ACKS_ALL => answer_when_durable(call.responder, response, appended),
-        ACKS_NONE => {
-            let failed = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-            if failed.into_iter().any(|partition| partition.error_code != 0) {
-                call.responder.close();
-            } else {
-                call.responder.silent();
-            }
-        }
-        _ => call.responder.answer(&response),
-    }
+    respond(call.responder, request.acks, ProduceResponse { responses, ..ProduceResponse::default() }, appended);
     // Behind the answer in the partition's order, too.
     spans.into_iter().for_each(spans::Written::finish_when_durable);
+}
+
+fn respond(
+    responder: Responder,
+    acks: i16,
+    response: ProduceResponse,
+    appended: Vec<(usize, usize, Arc<Partition>, i64)>,
+) {
+    let mut results = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+    match acks {
+        ACKS_ALL => answer_when_durable(responder, response, appended),
+        ACKS_NONE if results.any(|result| result.error_code != 0) => responder.close(),
+        ACKS_NONE => responder.silent(),
+        _ => responder.answer(&response),
+    }
 }
 
 fn append(
@@ -222,7 +245,7 @@ fn append(
         return refuse(ErrorCode::InvalidRequiredAcks, None);
     }
     let Some(topic) = topic else {
-        let by_id = call.version() >= 13;
+        let by_id = call.version() >= BY_ID;
         return refuse(if by_id { ErrorCode::UnknownTopicId } else { ErrorCode::UnknownTopicOrPartition }, None);
     };
     if topic.is_internal() {
@@ -295,6 +318,11 @@ fn refusal(index: i32, code: ErrorCode, message: Option<String>) -> PartitionPro
         error_message: message,
         ..PartitionProduceResponse::default()
     }
+}
+
+fn denial(data: TopicProduceData, denied: Denied) -> TopicProduceResponse {
+    let partitions = data.partition_data.iter().map(|data| refusal(data.index, denied.into(), denied.message()));
+    TopicProduceResponse { partition_responses: partitions.collect(), name: data.name, topic_id: data.topic_id }
 }
 
 fn rejected(index: i32, rejection: Rejection) -> PartitionProduceResponse {

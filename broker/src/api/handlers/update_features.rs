@@ -9,12 +9,20 @@ use pillion_wire::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 
 use crate::api::dispatch::{Call, Flow};
 use crate::api::features::{FEATURES, Feature};
+use crate::security::{Operation, Resource};
 
 /// Upgrades only, safe downgrades, unsafe downgrades.
 const UPGRADE_TYPES: [i8; 3] = [1, 2, 3];
 
 /// Answers.
 pub(crate) fn handle(call: Call, request: UpdateFeaturesRequest) -> Flow {
+    if let Err(denied) = call.authorize(Operation::Alter, Resource::Cluster) {
+        return call.answer(&UpdateFeaturesResponse {
+            error_code: denied.code(),
+            error_message: denied.message(),
+            ..Default::default()
+        });
+    }
     let (error_code, error_message, results) = match request.feature_updates.iter().find_map(|one| check(one).err()) {
         Some((code, message)) => (code, Some(format!("no feature was updated: {message}")), Vec::new()),
         None => (ErrorCode::None, None, request.feature_updates.iter().map(unchanged).collect()),

@@ -19,6 +19,7 @@ use crate::api::dispatch::{Call, Flow};
 use crate::coordinator::groups::coordinator::OFFSETS_TOPIC;
 use crate::coordinator::groups::event::TransactionEnd;
 use crate::partition::AppendError;
+use crate::security::{Operation, Resource};
 use crate::state::BrokerState;
 
 /// From this version of transactions on a marker's epoch is one above that of the records.
@@ -26,13 +27,18 @@ const EPOCH_BUMP: i8 = 2;
 
 /// Writes them off the event loop: there may be thousands.
 pub(crate) fn handle(call: Call, request: WriteTxnMarkersRequest) -> Flow {
+    if !call.access().is_allowed_quietly(Operation::ClusterAction, Resource::Cluster)
+        && let Err(denied) = call.authorize(Operation::Alter, Resource::Cluster)
+    {
+        return call.answer(&response(&request.markers, std::iter::repeat(denied.into())));
+    }
     blocking(move || {
         let (broker, responder, markers) = (call.broker, call.responder, request.markers);
         let asked: Vec<_> =
             markers.iter().flat_map(|marker| marker.topics.iter().map(move |topic| (marker, topic))).collect();
         let count = asked.iter().map(|(_, topic)| topic.partition_indexes.len()).sum();
         let answered = markers.clone();
-        let codes = Arc::new(Gathering::new(count, move |codes| responder.answer(&response(&answered, codes))));
+        let codes = Arc::new(Gathering::new(count, move |codes: Vec<_>| responder.answer(&response(&answered, codes))));
         let partitions = asked.iter().flat_map(|(marker, topic)| {
             topic.partition_indexes.iter().map(move |index| (*marker, &*topic.name, *index))
         });
@@ -71,7 +77,7 @@ fn write(
 }
 
 /// The codes, which are in the order of the request's partitions, in the request's form.
-fn response(markers: &[WritableTxnMarker], codes: Vec<ErrorCode>) -> WriteTxnMarkersResponse {
+fn response(markers: &[WritableTxnMarker], codes: impl IntoIterator<Item = ErrorCode>) -> WriteTxnMarkersResponse {
     let mut codes = codes.into_iter();
     let mut partition = |index: &i32| WritableTxnMarkerPartitionResult {
         partition_index: *index,

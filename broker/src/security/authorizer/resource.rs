@@ -3,6 +3,8 @@
 use pillion_wire::ErrorCode;
 use thiserror::Error;
 
+use super::acl::{CLUSTER, CLUSTER_NAME, GROUP, TOPIC, TRANSACTIONAL_ID};
+
 /// Kafka's `AclOperation`, with its codes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Operation {
@@ -18,8 +20,6 @@ pub(crate) enum Operation {
     DescribeConfigs = 10,
     AlterConfigs = 11,
     IdempotentWrite = 12,
-    CreateTokens = 13,
-    DescribeTokens = 14,
     TwoPhaseCommit = 15,
 }
 
@@ -32,7 +32,27 @@ pub(crate) enum Resource<'a> {
     TransactionalId(&'a str),
 }
 
-impl Resource<'_> {
+impl<'a> Resource<'a> {
+    /// The resource type and the name that ACLs use for it.
+    pub(super) fn type_and_name(self) -> (i8, &'a str) {
+        match self {
+            Self::Topic(name) => (TOPIC, name),
+            Self::Group(name) => (GROUP, name),
+            Self::Cluster => (CLUSTER, CLUSTER_NAME),
+            Self::TransactionalId(name) => (TRANSACTIONAL_ID, name),
+        }
+    }
+
+    /// The resource type in messages.
+    pub(super) fn type_name(self) -> &'static str {
+        match self {
+            Self::Topic(_) => "Topic",
+            Self::Group(_) => "Group",
+            Self::Cluster => "Cluster",
+            Self::TransactionalId(_) => "TransactionalId",
+        }
+    }
+
     /// The operations that apply to this type of resource.
     pub(super) fn operations(self) -> &'static [Operation] {
         use Operation::{
@@ -59,13 +79,13 @@ pub(crate) struct Denied {
 
 impl Denied {
     pub(super) fn new(operation: Operation, resource: Resource<'_>) -> Self {
-        let (error, resource_type) = match resource {
-            Resource::Topic(_) => (ErrorCode::TopicAuthorizationFailed, "Topic"),
-            Resource::Group(_) => (ErrorCode::GroupAuthorizationFailed, "Group"),
-            Resource::Cluster => (ErrorCode::ClusterAuthorizationFailed, "Cluster"),
-            Resource::TransactionalId(_) => (ErrorCode::TransactionalIdAuthorizationFailed, "Transactional id"),
+        let error = match resource {
+            Resource::Topic(_) => ErrorCode::TopicAuthorizationFailed,
+            Resource::Group(_) => ErrorCode::GroupAuthorizationFailed,
+            Resource::Cluster => ErrorCode::ClusterAuthorizationFailed,
+            Resource::TransactionalId(_) => ErrorCode::TransactionalIdAuthorizationFailed,
         };
-        Self { error, resource_type, operation }
+        Self { error, resource_type: resource.type_name(), operation }
     }
 
     /// The error code for a response.

@@ -11,10 +11,10 @@ use pillion_wire::messages::elect_leaders::TopicPartitions;
 use pillion_wire::messages::list_partition_reassignments::ListPartitionReassignmentsTopics;
 use pillion_wire::messages::update_features::FeatureUpdateKey;
 use pillion_wire::messages::{
-    AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest, DescribeAclsRequest, DescribeClientQuotasRequest,
-    DescribeDelegationTokenRequest, DescribeLogDirsRequest, DescribeQuorumRequest, DescribeTopicPartitionsRequest,
-    DescribeUserScramCredentialsRequest, ElectLeadersRequest, ListConfigResourcesRequest,
-    ListPartitionReassignmentsRequest, UpdateFeaturesRequest, describe_quorum,
+    AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest, CreateAclsRequest, DeleteAclsRequest,
+    DescribeAclsRequest, DescribeClientQuotasRequest, DescribeDelegationTokenRequest, DescribeLogDirsRequest,
+    DescribeQuorumRequest, DescribeTopicPartitionsRequest, DescribeUserScramCredentialsRequest, ElectLeadersRequest,
+    ListConfigResourcesRequest, ListPartitionReassignmentsRequest, UpdateFeaturesRequest, describe_quorum,
 };
 
 use super::World;
@@ -117,6 +117,10 @@ fn nodes(world: &mut World) {
 fn security(world: &mut World) {
     let acls = DescribeAclsRequest { resource_type_filter: 1, operation: 1, permission_type: 1, ..Default::default() };
     answered_with(world, &acls, |answer| answer.error_code, 54);
+    let creation = CreateAclsRequest { creations: vec![Default::default()] };
+    answered_with(world, &creation, |answer| answer.results[0].error_code, 54);
+    let deletion = DeleteAclsRequest { filters: vec![Default::default()] };
+    answered_with(world, &deletion, |answer| answer.filter_results[0].error_code, 54);
     answered_with(world, &DescribeDelegationTokenRequest { owners: None }, |answer| answer.error_code, 64);
     let users = Some(vec![UserName { name: "nobody".to_owned() }]);
     let credentials = DescribeUserScramCredentialsRequest { users };

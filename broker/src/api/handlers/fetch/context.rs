@@ -13,7 +13,7 @@ use super::search::Search;
 use super::sessions::{SessionCache, SessionLimits, SharedSession};
 use super::wanted::{Wanted, forgotten, wanted};
 use crate::accounting::WarningRate;
-use crate::api::network::session::ConnectionId;
+use crate::api::network::session::{ConnectionId, Session};
 use crate::config::{BrokerConfig, Limits, MemoryBudget};
 use crate::storage::names::TOPIC_NAME_BYTES_MAX;
 
@@ -87,20 +87,19 @@ impl FetchState {
     ///
     /// # Errors
     /// What is wrong with its session.
-    pub(super) fn begin(
-        &self,
-        connection: ConnectionId,
-        version: i16,
-        request: &mut FetchRequest,
-    ) -> Result<Asked, ErrorCode> {
+    pub(super) fn begin(&self, client: &Session, version: i16, request: &mut FetchRequest) -> Result<Asked, ErrorCode> {
         let (id, epoch, by_id) = (request.session_id, request.session_epoch, version >= TOPIC_IDS_SINCE);
+        let (connection, principal) = (client.id, &client.principal);
         let wanted = wanted(std::mem::take(&mut request.topics), by_id);
         let now = Instant::now();
         // No topic has such a name, and a session would keep it in memory.
         let has_long_name = wanted.iter().any(|wanted| wanted.topic.name.len() > TOPIC_NAME_BYTES_MAX);
         if epoch == INITIAL_EPOCH || epoch == FINAL_EPOCH {
             let mut sessions = self.sessions.lock();
-            sessions.close(id);
+            if !sessions.is_foreign(id, principal) {
+                sessions.close(id);
+            }
+            sessions.set_owner(connection, principal);
             let first = sessions.take_first(connection);
             let first = first.and_then(|first| wanted.iter().position(|wanted| wanted.key() == first.key()));
             let session = if epoch == INITIAL_EPOCH && !has_long_name {
@@ -111,11 +110,17 @@ impl FetchState {
             let context = Context::Whole { connection, session };
             return Ok(Asked { wanted, first: first.unwrap_or(0), context });
         }
-        if has_long_name {
-            self.sessions.lock().close(id);
-        }
         let forgotten = forgotten(&request.forgotten_topics_data);
-        let session = self.sessions.lock().go_on((id, epoch), by_id, wanted, forgotten, now)?;
+        let session = {
+            let mut sessions = self.sessions.lock();
+            if sessions.is_foreign(id, principal) {
+                return Err(ErrorCode::FetchSessionIdNotFound);
+            }
+            if has_long_name {
+                sessions.close(id);
+            }
+            sessions.go_on((id, epoch), by_id, wanted, forgotten, now)?
+        };
         let Some(session) = session else {
             // Kafka goes on without a session that has become empty.
             let context = Context::Whole { connection, session: None };

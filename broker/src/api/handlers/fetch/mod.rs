@@ -27,10 +27,11 @@ pub(crate) use context::FetchState;
 
 use crate::api::dispatch::{Call, Flow, Parked};
 use crate::partition::Isolation;
+use crate::security::{Operation, Resource};
 use answer::Origin;
 use context::Asked;
 use pending::{PendingFetch, Waiting};
-use search::Search;
+use search::{Permission, Search};
 
 /// The memory of a fetch that has not been answered, and of each of its partitions.
 const FETCH_BYTES: usize = 768;
@@ -42,7 +43,7 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// Answers at once, or when there is enough to answer.
 pub(crate) fn handle(mut call: Call, mut request: FetchRequest) -> Flow {
-    let asked = call.resources.fetches.begin(call.session.id, call.version(), &mut request);
+    let asked = call.resources.fetches.begin(&call.session, call.version(), &mut request);
     let Asked { wanted, first, context } = match asked {
         Ok(asked) => asked,
         Err(code) => return call.answer(&answer::refusal(code)),
@@ -54,7 +55,12 @@ pub(crate) fn handle(mut call: Call, mut request: FetchRequest) -> Flow {
     let accounts = &call.resources.accounts;
     call.responder.hold(accounts.pending.charge(memory));
     let may_park = memory <= SMALL_FETCH_BYTES || accounts.parked.has_room(memory, 100);
-    let search = Search::new(&call.broker, (wanted, first), bytes_max, isolation);
+    let permission = if request.replica_id >= 0 || request.replica_state.replica_id >= 0 {
+        Permission::Replica { is_allowed: call.is_allowed(Operation::ClusterAction, Resource::Cluster) }
+    } else {
+        Permission::Consumer(call.access())
+    };
+    let search = Search::new((&call.broker, &permission), (wanted, first), bytes_max, isolation);
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     let fetch = Arc::new(PendingFetch {
         // Nobody waits for what cannot be sent, nor for time that there is none of.

@@ -14,6 +14,7 @@ use super::wanted::{Wanted, WantedTopic};
 use crate::api::handlers::leader_epoch::check_leader_epoch;
 use crate::metadata::catalogue::{Topic, TopicsSnapshot};
 use crate::partition::{Isolation, Partition, PartitionOffsets};
+use crate::security::{Access, Operation, Resource};
 use crate::state::BrokerState;
 use crate::storage::log::{AbortedTransaction, LogError, LogSlice, ReadFrom};
 
@@ -68,6 +69,26 @@ pub(super) struct Search {
     pub(super) copy_bytes_left: usize,
 }
 
+/// The topics that a fetch may read. Each request of a session is authorized again.
+pub(super) enum Permission {
+    /// Those on which a consumer has Read.
+    Consumer(Access),
+    /// All or none, for a request that claims to come from a replica: it needs ClusterAction.
+    Replica { is_allowed: bool },
+}
+
+impl Permission {
+    fn find_topic<'a>(&self, topics: &'a TopicsSnapshot, asked: &WantedTopic) -> Result<&'a Arc<Topic>, ErrorCode> {
+        let found = find_topic(topics, asked);
+        let name = if asked.by_id { asked.found_as.get().map(|name| &**name) } else { Some(&*asked.name) };
+        let is_allowed = match self {
+            Self::Consumer(access) => name.is_none_or(|name| access.is_allowed(Operation::Read, Resource::Topic(name))),
+            Self::Replica { is_allowed } => *is_allowed,
+        };
+        if is_allowed { found } else { Err(ErrorCode::TopicAuthorizationFailed) }
+    }
+}
+
 /// A topic and what is held of it.
 type FoundTopic<'a> = (Arc<WantedTopic>, Result<&'a Arc<Topic>, ErrorCode>);
 
@@ -77,7 +98,7 @@ const UNKNOWN_MARKS: Marks = Marks { high_watermark: -1, last_stable_offset: -1,
 impl Search {
     /// Finds the partitions and looks at each.
     pub(super) fn new(
-        broker: &BrokerState,
+        (broker, permission): (&BrokerState, &Permission),
         (wanted, first): (Vec<Wanted>, usize),
         bytes_max: usize,
         isolation: Isolation,
@@ -87,7 +108,7 @@ impl Search {
         let place = |wanted: Wanted| {
             let known = topic.as_ref().filter(|(known, _)| Arc::ptr_eq(known, &wanted.topic)).map(|(_, held)| *held);
             let held = known.unwrap_or_else(|| {
-                let held = find_topic(&topics, &wanted.topic);
+                let held = permission.find_topic(&topics, &wanted.topic);
                 topic = Some((Arc::clone(&wanted.topic), held));
                 held
             });

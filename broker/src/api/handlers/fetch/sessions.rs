@@ -19,6 +19,7 @@ use pillion_wire::ErrorCode;
 use super::session::FetchSession;
 use super::wanted::{PartitionKey, Wanted};
 use crate::api::network::session::ConnectionId;
+use crate::security::Principal;
 
 /// The bounds of a cache.
 #[derive(Debug, Clone, Copy)]
@@ -58,6 +59,8 @@ struct Slot {
 #[derive(Default)]
 struct ConnectionFetches {
     session: Option<i32>,
+    /// The only principal that may use or close its session.
+    owner: Option<Principal>,
     /// Where its next request without a session begins, for the last answer had no room for that partition.
     first: Option<Wanted>,
 }
@@ -139,6 +142,17 @@ impl SessionCache {
             return Err(ErrorCode::FetchSessionIdNotFound);
         }
         Ok(Some(session))
+    }
+
+    /// Records the principal of a connection that may open a session.
+    pub(super) fn set_owner(&mut self, connection: ConnectionId, principal: &Principal) {
+        self.connections.entry(connection).or_default().owner = Some(principal.clone());
+    }
+
+    /// Whether a session exists and belongs to another principal.
+    pub(super) fn is_foreign(&self, id: i32, principal: &Principal) -> bool {
+        let owner = |slot: &Slot| self.connections.get(&slot.connection)?.owner.as_ref();
+        self.sessions.peek(&id).is_some_and(|slot| owner(slot) != Some(principal))
     }
 
     /// Closes a session, if it is there.

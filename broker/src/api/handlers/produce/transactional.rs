@@ -15,6 +15,7 @@ use super::find_topic;
 use crate::api::dispatch::Call;
 use crate::coordinator::transactions::event::{ProducerIdentity, TopicPartition};
 use crate::partition::{AppendError, Partition};
+use crate::security::{Denied, Operation, Resource};
 use crate::state::BrokerState;
 use crate::storage::log::Appended;
 
@@ -32,6 +33,29 @@ pub(super) enum Gate {
     Verify,
     /// The coordinator refused to add them.
     Refused(ErrorCode),
+    /// The client may not use the transactional id, so nothing is appended.
+    Denied(Denied),
+}
+
+impl Gate {
+    pub(super) fn denial(self) -> Option<Denied> {
+        if let Self::Denied(denied) = self { Some(denied) } else { None }
+    }
+}
+
+/// Authorizes the transactional id of a request that has a transactional batch.
+pub(super) fn authorize(call: &Call, request: &ProduceRequest) -> Result<(), Denied> {
+    let Some(transactional_id) = &request.transactional_id else { return Ok(()) };
+    let mut partitions = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
+    let is_transactional = partitions.any(|data| match &data.records {
+        Some(Records::Bytes(records)) => BatchHeader::parse(records).is_ok_and(|header| header.is_transactional()),
+        _ => false,
+    });
+    if is_transactional {
+        call.authorize(Operation::Write, Resource::TransactionalId(transactional_id))
+    } else {
+        Ok(())
+    }
 }
 
 /// Partitions that a request is to add to its transaction.
@@ -48,6 +72,9 @@ pub(super) fn addition(call: &Call, request: &ProduceRequest) -> Option<Addition
     let mut partitions = Vec::new();
     for data in &request.topic_data {
         let Some(topic) = find_topic(&call.broker, data) else { continue };
+        if !call.access().is_allowed_quietly(Operation::Write, Resource::Topic(&topic.name)) {
+            continue;
+        }
         for data in &data.partition_data {
             let Some(partition) = topic.partition(data.index) else { continue };
             let Some(Records::Bytes(records)) = &data.records else { continue };
