@@ -3,6 +3,7 @@
 //! Each command's arguments are a clap struct whose `execute` does the work; what several commands share is in `flags`.
 //! Exit codes: 0 done, 1 failed (the reason is on standard error), 2 the command line itself is wrong.
 
+mod acl;
 mod bench;
 mod broker;
 mod cdc;
@@ -21,17 +22,21 @@ mod group;
 mod health;
 mod log;
 mod outbox;
+mod password;
 mod process;
 mod produce;
 mod profile;
+mod quota;
 mod report;
 mod run;
 mod security;
+mod security_init;
 mod spellings;
 mod status;
 mod text;
 mod topic;
 mod usage_error;
+mod user;
 mod version;
 
 use std::ffi::OsString;
@@ -85,6 +90,13 @@ enum Command {
     Group(group::Arguments),
     Produce(produce::Arguments),
     Consume(consume::Arguments),
+    Security(security_init::Arguments),
+    #[command(alias = "users")]
+    User(user::Arguments),
+    #[command(alias = "acls")]
+    Acl(Box<acl::Arguments>),
+    #[command(alias = "quotas")]
+    Quota(quota::Arguments),
     Log(log::Arguments),
     Status(status::Arguments),
     #[command(alias = "profiles")]
@@ -147,6 +159,10 @@ impl CommandLine {
             Command::Group(arguments) => arguments.execute(),
             Command::Produce(arguments) => arguments.execute(),
             Command::Consume(arguments) => arguments.execute(),
+            Command::Security(arguments) => arguments.execute(),
+            Command::User(arguments) => arguments.execute(),
+            Command::Acl(arguments) => arguments.execute(),
+            Command::Quota(arguments) => arguments.execute(),
             Command::Log(arguments) => arguments.execute(),
             Command::Status(arguments) => arguments.execute(),
             Command::Profile(arguments) => arguments.execute(),

@@ -29,7 +29,7 @@ mod values;
 pub(crate) use address::{KAFKA_PORT, bootstrap_servers, with_port};
 pub(crate) use connectors::{NO_DATABASE, NamedConnector};
 pub(crate) use effective::effective;
-pub(crate) use file::read_toml;
+pub(crate) use file::{read_text, read_toml};
 pub(crate) use fixed::FixedSettings;
 pub(crate) use keys::{
     AUTO_INIT, BOOTSTRAP_SERVERS, Change, Key, LISTENERS, LOG_DIRS, POSTGRES_URL, PUBLICATION_NAME, Part, SLOT_NAME,

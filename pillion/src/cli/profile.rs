@@ -2,21 +2,19 @@
 
 pub(super) mod store;
 
-use std::io::{BufRead, Read, Write};
+use std::io::Write;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 
 use self::store::{Profile, Profiles};
 use super::cluster::BOOTSTRAP_ALIASES;
+use super::password;
 use super::report::Report;
 use super::security::SecurityFlags;
 use super::text::{Table, write_json};
 use crate::config::BOOTSTRAP_SERVERS;
-
-/// The longest password that is read from standard input, in bytes.
-const PASSWORD_BYTES_MAX: usize = 64 << 10;
 
 /// Save the address and credentials of a cluster under a name
 #[derive(Debug, Args)]
@@ -159,26 +157,13 @@ impl Set {
         settings.extend(self.security.flag_settings()?);
         settings.extend(self.bootstrap.map(|bootstrap| (BOOTSTRAP_SERVERS.to_owned(), bootstrap)));
         if self.password_stdin {
-            settings.push(("sasl.password".to_owned(), read_password()?));
+            settings.push(("sasl.password".to_owned(), password::from_standard_input()?));
         }
         let name = &self.name;
         Profiles::change(|profiles| profiles.set(name, settings, &self.unset))?;
         let line = format!("saved profile {name}; use it with --profile {name} or `pillion profile use {name}`");
         self.output.done(&line, json!({ "profile": name, "done": "saved" }))
     }
-}
-
-fn read_password() -> Result<String> {
-    let mut line = String::new();
-    let mut input = std::io::stdin().lock().take(PASSWORD_BYTES_MAX as u64 + 1);
-    input.read_line(&mut line).context("cannot read the password from standard input")?;
-    let password = line.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
-    ensure!(
-        !password.is_empty(),
-        "the first line of standard input is empty; --password-stdin reads the password there"
-    );
-    ensure!(line.len() <= PASSWORD_BYTES_MAX, "the first line of standard input is longer than 64 KiB");
-    Ok(password.to_owned())
 }
 
 impl List {

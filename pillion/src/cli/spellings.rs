@@ -103,7 +103,12 @@ const POINTERS: &[(&str, &[&str], &str)] = &[
         "-X sasl.username=NAME and the other keys, or `pillion profile`",
     ),
     ("", &["cluster", "info", "metadata", "kafka-cluster", "kafka-log-dirs"], "`pillion status`"),
-    ("", &["kafka-configs"], "`pillion topic describe` and `pillion topic alter TOPIC --set KEY=VALUE`"),
+    (
+        "",
+        &["kafka-configs"],
+        "`pillion topic describe` and `pillion topic alter TOPIC --set KEY=VALUE`, `pillion user` or `pillion quota`",
+    ),
+    ("", &["kafka-acls"], "`pillion acl list`, `pillion acl grant` and `pillion acl revoke`"),
     ("", &["kafka-get-offsets", "-Q"], "`pillion topic describe TOPIC`"),
     ("", &["kafka-delete-records"], "`pillion topic records delete TOPIC --before OFFSET`"),
     ("", &["kafka-dump-log"], "`pillion log dump PATH --records`"),

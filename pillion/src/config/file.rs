@@ -62,7 +62,7 @@ pub(super) fn read(path: &Path) -> Result<(Format, String), String> {
 ///
 /// # Errors
 /// A sentence with the path and the cause.
-pub(super) fn read_text(path: &Path) -> Result<String, String> {
+pub(crate) fn read_text(path: &Path) -> Result<String, String> {
     decode(path).map(|(text, _)| text)
 }
 
