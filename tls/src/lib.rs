@@ -26,3 +26,6 @@ pub use protocols::Protocols;
 pub use server::{ClientAuth, ReloadingServerConfig, ServerSettings};
 pub use source::Source;
 pub use trust_store::TrustStore;
+
+#[cfg(test)]
+mod tests;

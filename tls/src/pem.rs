@@ -30,6 +30,11 @@ impl Section<'_> {
     }
 }
 
+/// PEM is ASCII, so dropping zero bytes also reads the UTF-16 that PowerShell's redirection writes.
+fn text(content: &[u8]) -> String {
+    content.iter().filter(|byte| **byte != 0).copied().map(char::from).collect()
+}
+
 fn sections(mut text: &str) -> Result<Vec<Section<'_>>, ErrorKind> {
     let incomplete = || ErrorKind::Invalid("a PEM section has no matching END line; it is incomplete".to_owned());
     let mut sections = Vec::new();
@@ -45,7 +50,7 @@ fn sections(mut text: &str) -> Result<Vec<Section<'_>>, ErrorKind> {
 
 /// The certificates in the order of the text. Other sections, and text outside of sections, are ignored.
 pub(crate) fn certificates(content: &[u8]) -> Result<Vec<CertificateDer<'static>>, ErrorKind> {
-    let text = String::from_utf8_lossy(content);
+    let text = text(content);
     let sections = sections(&text)?;
     let certificates = sections.iter().filter(|section| section.label == "CERTIFICATE");
     certificates.map(|section| section.decode().map(CertificateDer::from)).collect()
@@ -53,7 +58,7 @@ pub(crate) fn certificates(content: &[u8]) -> Result<Vec<CertificateDer<'static>
 
 /// The first private key: PKCS#8, encrypted PKCS#8, PKCS#1 or SEC 1.
 pub(crate) fn private_key(content: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'static>, ErrorKind> {
-    let text = String::from_utf8_lossy(content);
+    let text = text(content);
     for section in sections(&text)? {
         return match section.label {
             "RSA PRIVATE KEY" | "EC PRIVATE KEY" if section.body.contains("Proc-Type:") => Err(ErrorKind::Invalid(

@@ -11,6 +11,7 @@ use crate::ErrorKind;
 
 const DATA: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.7.1");
 const SHROUDED_KEY_BAG: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.12.10.1.2");
+const SCRYPT: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.4.1.11591.4.11");
 
 /// The decrypted content of a binary store.
 pub(crate) struct Entries {
@@ -30,7 +31,7 @@ pub(crate) fn open(
         let certificates = vec![CertificateDer::from(content.to_vec())];
         return Ok(Entries { keys: Vec::new(), trusted: certificates.clone(), certificates });
     }
-    let archive = Pkcs12Archive::from_pkcs12(content, password.unwrap_or_default()).map_err(|error| match error {
+    let archive = decrypt(content, password).map_err(|error| match error {
         Error::MacError(_) | Error::Pkcs5Error(_) | Error::UnpadError => password_error(password, password_setting),
         Error::UnsupportedEncryptionScheme | Error::UnsupportedMacAlgorithm | Error::InvalidParameters => {
             unsupported("export the store again with the defaults of `openssl pkcs12 -export` or `keytool`")
@@ -55,7 +56,7 @@ pub(crate) fn open(
 pub(crate) fn decrypt_key(encrypted: &[u8], password: Option<&str>) -> Result<PrivateKeyDer<'static>, ErrorKind> {
     let failed = || password_error(password, "ssl.key.password");
     let store = store_with_key(encrypted).map_err(|_| failed())?;
-    let archive = Pkcs12Archive::from_pkcs12(&store, password.unwrap_or_default()).map_err(|error| match error {
+    let archive = decrypt(&store, password).map_err(|error| match error {
         Error::UnsupportedEncryptionScheme | Error::InvalidParameters => {
             unsupported("convert the key with `openssl pkcs8 -topk8 -v2 aes-256-cbc -in OLD.key -out NEW.key`")
         }
@@ -63,6 +64,14 @@ pub(crate) fn decrypt_key(encrypted: &[u8], password: Option<&str>) -> Result<Pr
     })?;
     let bag = archive.keys.first().ok_or_else(failed)?;
     Ok(PrivateKeyDer::Pkcs8(bag.key.as_der().to_vec().into()))
+}
+
+/// Refuses scrypt, whose parameters may demand a gigabyte of memory. Java does not read it either.
+fn decrypt(store: &[u8], password: Option<&str>) -> Result<Pkcs12Archive, Error> {
+    if store.windows(SCRYPT.as_bytes().len()).any(|bytes| bytes == SCRYPT.as_bytes()) {
+        return Err(Error::UnsupportedEncryptionScheme);
+    }
+    Pkcs12Archive::from_pkcs12(store, password.unwrap_or_default())
 }
 
 /// A PKCS#12 store without a MAC that holds one encrypted key.

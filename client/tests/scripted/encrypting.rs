@@ -14,16 +14,16 @@ use tokio_rustls::rustls::server::WebPkiClientVerifier;
 use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 
 /// An authority that signs certificates.
-struct Authority(CertifiedIssuer<'static, KeyPair>);
+pub(crate) struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 impl Authority {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
     }
 
-    fn pem(&self) -> String {
+    pub(crate) fn pem(&self) -> String {
         self.0.pem()
     }
 
@@ -34,7 +34,7 @@ impl Authority {
         (params.signed_by(&key, &self.0).unwrap(), key)
     }
 
-    fn server(&self, host: &str, wants_certificate: bool) -> Option<Arc<ServerConfig>> {
+    pub(crate) fn server(&self, host: &str, wants_certificate: bool) -> Option<Arc<ServerConfig>> {
         let (certificate, key) = self.sign(host);
         let provider = Arc::new(ring::default_provider());
         let builder =
@@ -120,6 +120,25 @@ async fn client_shows_its_certificate_where_one_is_wanted() {
     assert!(text.contains("ssl.certificate.location"), "{text}");
     let path = path.to_str().unwrap();
     connects(config(&broker, &[settings[0], settings[1], ("ssl.keystore.location", path)])).await;
+}
+
+#[test]
+fn pkcs12_stores_and_encrypted_keys_take_their_passwords() {
+    let fixture = |name| format!("{}/../tls/fixtures/{name}", env!("CARGO_MANIFEST_DIR"));
+    for (files, password) in [
+        (vec![("ssl.truststore.location", "truststore.jks")], "ssl.truststore.password"),
+        (vec![("ssl.keystore.location", "keytool.jks")], "ssl.keystore.password"),
+        (vec![("ssl.certificate.location", "leaf.pem"), ("ssl.key.location", "aes.key")], "ssl.key.password"),
+    ] {
+        let mut security = pillion_client::SecurityConfig::default();
+        for (key, name) in [("ssl.ca.location", "ca.pem")].into_iter().chain(files) {
+            security.set(key, &fixture(name)).unwrap();
+        }
+        let error = security.tls_client_config().unwrap_err().to_string();
+        assert!(error.contains(password), "{error}");
+        security.set(password, "changeit").unwrap();
+        security.tls_client_config().unwrap();
+    }
 }
 
 #[tokio::test]

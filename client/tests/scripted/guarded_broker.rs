@@ -22,6 +22,7 @@ use tokio_rustls::rustls::ServerConfig;
 /// The one user there is.
 pub(crate) const USER: &str = "alice";
 pub(crate) const PASSWORD: &str = "s3cr3t";
+const INVALID_TOKEN: &str = r#"{"status":"invalid_token"}"#;
 
 /// How the broker behaves.
 #[derive(Clone, Default)]
@@ -45,6 +46,8 @@ pub(crate) struct Seen {
     pub(crate) authentications: usize,
     /// Requests other than authentication's while one was under way, or without one.
     pub(crate) strays: usize,
+    /// The first message of each OAUTHBEARER exchange.
+    pub(crate) bearer_messages: Vec<String>,
 }
 
 pub(crate) struct GuardedBroker {
@@ -97,6 +100,8 @@ enum Step {
     Chosen(String),
     /// Behind the first SCRAM message: what was said so far, without the last message.
     Challenged(String),
+    /// After the status that rejects a bearer token.
+    Rejected,
     Friend,
 }
 
@@ -180,6 +185,19 @@ impl Session {
         let (next, said) = match &self.step {
             Step::Chosen(mechanism) if mechanism == "PLAIN" => {
                 (Step::Friend, (token == format!("\0{USER}\0{PASSWORD}")).then(String::new))
+            }
+            Step::Chosen(mechanism) if mechanism == "OAUTHBEARER" => {
+                self.seen.lock().unwrap().bearer_messages.push(token.to_owned());
+                match token.starts_with(&format!("n,,\u{1}auth=Bearer {PASSWORD}")) {
+                    true => (Step::Friend, Some(String::new())),
+                    false => (Step::Rejected, Some(INVALID_TOKEN.to_owned())),
+                }
+            }
+            Step::Rejected => {
+                assert_eq!(token, "\u{1}");
+                let (error_code, error_message) =
+                    (ErrorCode::SaslAuthenticationFailed.code(), Some(INVALID_TOKEN.to_owned()));
+                return SaslAuthenticateResponse { error_code, error_message, ..Default::default() };
             }
             Step::Chosen(_) => {
                 let bare = token.strip_prefix("n,,").unwrap();

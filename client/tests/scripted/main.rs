@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "a failed expectation of a test is its failure")]
 
 mod authenticating;
+mod bearer_tokens;
 mod consuming;
 mod encrypting;
 mod fake_broker;

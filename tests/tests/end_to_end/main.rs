@@ -11,6 +11,7 @@ mod command_line_counts;
 mod command_line_groups;
 mod command_line_profiles;
 mod command_line_running;
+mod command_line_security;
 mod command_line_setup;
 mod console;
 mod console_limits;

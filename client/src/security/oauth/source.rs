@@ -93,7 +93,8 @@ impl Endpoint {
         let tls = self.tls.as_ref().map(|tls| (*tls.0).clone());
         let response = http_client::post_form(self.url.expose(), credentials, &fields, tls, timeout, BYTES_MAX).await;
         let response = response.map_err(|error| match error.to_string() {
-            text if text.contains("UnknownIssuer") => {
+            // The HTTP client reports only the text of a TLS error.
+            text if text.contains("UnknownIssuer") || text.contains("BadSignature") => {
                 let reason = "its certificate is not trusted; set https.ca.location to its CA certificate";
                 TokenError::permanent(URL, reason.to_owned())
             }
