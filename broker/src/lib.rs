@@ -30,9 +30,10 @@ pub use config::{
 };
 pub use metadata::catalogue::CatalogueError;
 pub use metrics::{
-    ApiSnapshot, BrokerSnapshot, DiskSnapshot, GroupSnapshot, GroupTopicSnapshot, HistogramSnapshot, NetworkSnapshot,
-    SnapshotLimits, TopicSnapshot,
+    ApiSnapshot, AuthenticationSnapshot, BrokerSnapshot, DiskSnapshot, GroupSnapshot, GroupTopicSnapshot,
+    HistogramSnapshot, NetworkSnapshot, SnapshotLimits, TopicSnapshot,
 };
+pub use security::authentication::{InternalAccess, SecurityConfigError};
 pub use server::descriptors::reserve_descriptors;
 pub use server::kafka_directory::{AdoptionError, MetadataRecordError};
 pub use server::leftovers::LeftoversError;

@@ -25,6 +25,7 @@ use crate::metadata::catalogue::{Catalogue, CatalogueError, ConfigEntry, GroupCo
 use crate::metadata::checkpoints::CheckpointFiles;
 use crate::metrics::Metrics;
 use crate::partition::{Partition, PartitionShared};
+use crate::security::authentication::Authentication;
 use crate::security::authorizer::Authorizer;
 use crate::spans::BrokerSpans;
 use crate::storage::log::{Log, LogConfig, LogError};
@@ -54,6 +55,8 @@ pub(crate) struct BrokerState {
     pub(crate) transactions: TransactionCoordinator,
     /// The ACLs, if `authorizer.class.name` is set.
     pub(crate) authorizer: Option<Arc<Authorizer>>,
+    /// The listeners' security settings, and the SCRAM credentials.
+    pub(crate) authentication: Authentication,
     /// Spans of produced batches.
     pub(crate) spans: BrokerSpans,
     /// What is counted.
@@ -162,6 +165,7 @@ impl BrokerState {
         let ignores_case = matches!(partitions.disk().length_of(&config.data_directory.join(".LOCK")), Ok(Some(_)));
         Self {
             ignores_case,
+            authentication: Authentication::new(limits.credential_bytes),
             config,
             settings: Settings::new(settings),
             limits,

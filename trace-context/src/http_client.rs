@@ -32,6 +32,19 @@ pub async fn get(
         .await
 }
 
+/// Sends a GET request for JSON. An `https://` URL needs `tls`.
+///
+/// # Errors
+/// The same as [`get`].
+pub async fn get_with_tls(
+    url: &str,
+    tls: Option<ClientConfig>,
+    timeout: Duration,
+    body_bytes_max: usize,
+) -> io::Result<Response<Bytes>> {
+    send(client(tls)?.get(url).header(ACCEPT, JSON), timeout, body_bytes_max).await
+}
+
 /// Sends a POST request with a JSON body to an `http://` URL.
 ///
 /// # Errors
@@ -59,6 +72,14 @@ pub async fn post_form(
     let request = client(tls)?.post(url).basic_auth(username, Some(password)).header(ACCEPT, JSON);
     let request = request.header(CONTENT_TYPE, "application/x-www-form-urlencoded").body(body.join("&"));
     send(request, timeout, body_bytes_max).await
+}
+
+/// The system's CA certificates, without those that cannot be parsed. This reads files.
+#[must_use]
+pub fn system_roots() -> RootCertStore {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+    roots
 }
 
 /// Creates a client that reuses its connections. Without `tls` it trusts no certificate.

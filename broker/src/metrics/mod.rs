@@ -16,8 +16,8 @@ use std::time::Duration;
 
 pub use histogram::HistogramSnapshot;
 pub use snapshot::{
-    ApiSnapshot, BrokerSnapshot, DiskSnapshot, GroupSnapshot, GroupTopicSnapshot, NetworkSnapshot, SnapshotLimits,
-    TopicSnapshot,
+    ApiSnapshot, AuthenticationSnapshot, BrokerSnapshot, DiskSnapshot, GroupSnapshot, GroupTopicSnapshot,
+    NetworkSnapshot, SnapshotLimits, TopicSnapshot,
 };
 
 use histogram::Histogram;
@@ -55,6 +55,10 @@ pub(crate) struct Metrics {
     pub(crate) connections_refused: Counter,
     /// Connections closed because of what they sent.
     pub(crate) protocol_errors: Counter,
+    /// Successful logins with SASL or a client certificate, including re-authentications.
+    pub(crate) authentications: Counter,
+    /// Failed TLS handshakes and SASL exchanges.
+    pub(crate) authentication_failures: Counter,
     /// Records appended to any partition.
     pub(crate) appended_records: Counter,
     /// Bytes of the batches they came in.

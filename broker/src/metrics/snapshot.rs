@@ -145,3 +145,15 @@ pub struct DiskSnapshot {
     /// Bytes that must be free for producers to be served.
     pub free_bytes_min: u64,
 }
+
+/// The state of authentication. Counters begin at 0 with the process.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AuthenticationSnapshot {
+    /// Logins with SASL or a client certificate, including re-authentications.
+    pub successes: u64,
+    /// Failed TLS handshakes and SASL exchanges, and sessions that were used after they had expired.
+    pub failures: u64,
+    /// The name of each TLS listener, with the time at which its certificate expires.
+    pub certificates: Vec<(String, std::time::SystemTime)>,
+}

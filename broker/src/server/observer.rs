@@ -17,8 +17,8 @@ use crate::state::BrokerState;
 use visibility::Visibility;
 
 use crate::metrics::{
-    ApiSnapshot, BrokerSnapshot, DiskSnapshot, GroupSnapshot, GroupTopicSnapshot, NetworkSnapshot, SnapshotLimits,
-    TopicSnapshot,
+    ApiSnapshot, AuthenticationSnapshot, BrokerSnapshot, DiskSnapshot, GroupSnapshot, GroupTopicSnapshot,
+    NetworkSnapshot, SnapshotLimits, TopicSnapshot,
 };
 
 /// Looks at a broker: cheap to clone, and of no consequence to it.
@@ -81,6 +81,20 @@ impl BrokerObserver {
     pub fn write_failure(&self) -> Option<String> {
         let failure = self.state.upgrade()?.partitions.space.reserve()?.failure()?;
         (!failure.is_out_of_space).then_some(failure.message)
+    }
+
+    /// The counts of logins, and the expiry of the listeners' certificates; `None` once the broker has stopped.
+    #[must_use]
+    pub fn authentication(&self) -> Option<AuthenticationSnapshot> {
+        let state = self.state.upgrade()?;
+        let certificates = state.authentication.listeners.iter().filter_map(|listener| {
+            Some((listener.name.clone(), listener.tls.as_ref()?.server.certificate().expires_at()))
+        });
+        Some(AuthenticationSnapshot {
+            successes: state.metrics.authentications.get(),
+            failures: state.metrics.authentication_failures.get(),
+            certificates: certificates.collect(),
+        })
     }
 
     /// One look; `None` once the broker has stopped. Takes each partition's lock for an instant: ten thousand take a few

@@ -13,13 +13,13 @@ use thiserror::Error;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tokio_util::task::TaskTracker;
 
-use crate::api::connection;
+use crate::api::connection::{self, SecuredListener};
 use crate::api::dispatch::{APIS, RequestResources};
 use crate::api::network::listener::BoundListener;
 use crate::clock::now_ms;
 use crate::config::Volume;
 use crate::config::topic::{TopicConfig, TopicConfigError};
-use crate::config::{BrokerConfig, Durability, SettingsInForce};
+use crate::config::{BrokerConfig, Durability, ListenerConfig, SecurityProtocol, SettingsInForce};
 use crate::coordinator::groups::coordinator::OFFSETS_TOPIC;
 use crate::coordinator::transactions::coordinator::TRANSACTIONS_TOPIC;
 use crate::metadata::catalogue::{Catalogue, CatalogueError, TopicRecord};
@@ -28,6 +28,10 @@ use crate::metrics::Metrics;
 use crate::partition::Signal;
 use crate::partition::sync::{DirtyBytes, SyncScheduler};
 use crate::partition::{ClosingSync, DeferredSyncs, GuardedDisk, LogMemory, PartitionShared, Reserve, SpaceGuard};
+use crate::security::authentication::bootstrap::Users;
+use crate::security::authentication::{
+    InternalAccess, InternalToken, ListenerSecurity, LoadedSecurity, SecurityConfigError,
+};
 use crate::security::authorizer::Authorizer;
 use crate::server::kafka_directory::{self, Adoption, AdoptionError};
 use crate::server::leftovers::{self, LeftoversError};
@@ -69,8 +73,9 @@ pub enum StartError {
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// A listener's address is not to be had.
-    #[error("cannot listen on {bind}. Choose another address, or stop the process that uses it")]
+    /// A listener's address is not to be had, or the security settings cannot be used. In that case, the source holds a
+    /// [`SecurityConfigError`].
+    #[error("{}", listen_failure(bind, source))]
     Listen {
         /// The address.
         bind: String,
@@ -95,6 +100,13 @@ pub enum StartError {
     RuntimeEnded,
 }
 
+fn listen_failure(bind: &str, source: &io::Error) -> String {
+    if source.get_ref().is_some_and(|cause| cause.is::<SecurityConfigError>()) {
+        return "the security settings cannot be used".to_owned();
+    }
+    format!("cannot listen on {bind}. Choose another address, or stop the process that uses it")
+}
+
 /// A broker to be started.
 pub struct Broker;
 
@@ -104,6 +116,7 @@ pub struct RunningBroker {
     resources: Arc<RequestResources>,
     directory: DataDirectory,
     addresses: Vec<(String, SocketAddr)>,
+    internal_access: Option<InternalAccess>,
     connections: TaskTracker,
     maintenance: Maintenance,
     /// Ends every task when dropped.
@@ -125,19 +138,20 @@ impl Broker {
     /// # Errors
     /// As [`Broker::start`].
     pub async fn start_on(disk: Arc<dyn Disk>, config: BrokerConfig) -> Result<RunningBroker, StartError> {
-        let mut bound = Vec::new();
-        for listener in &config.listeners {
-            let failed = |source| StartError::Listen { bind: listener.bind.clone(), source };
-            bound.push(BoundListener::bind(listener, config.send_buffer_bytes).await.map_err(failed)?);
-        }
-        if bound.is_empty() {
-            return Err(StartError::NoListener);
-        }
-        let addresses = bound.iter().map(|bound| (bound.listener.name.clone(), bound.listener.bound)).collect();
+        let loading = tokio::task::spawn_blocking(move || (LoadedSecurity::load(&config), config));
+        let (security, config) = loading.await.map_err(|_| StartError::RuntimeEnded)?;
+        let first = config.listeners.first().ok_or(StartError::NoListener)?;
+        let security = security.map_err(|error| StartError::Listen {
+            bind: first.bind.clone(),
+            source: io::Error::new(io::ErrorKind::InvalidInput, error),
+        })?;
+        let (bound, internal_access) = bind(&config, &security).await?;
+        let configured = bound.iter().filter(|listener| !listener.is_internal).map(|listener| &listener.bound.listener);
+        let addresses = configured.map(|listener| (listener.name.clone(), listener.bound)).collect();
         if config.durability == Durability::Async {
             tracing::warn!("log.durability=async: acknowledged records can be lost in a power failure");
         }
-        let opened = tokio::task::spawn_blocking(move || open(disk, config)).await;
+        let opened = tokio::task::spawn_blocking(move || open(disk, config, security)).await;
         let (state, directory) = opened.map_err(|_| StartError::RuntimeEnded)??;
         let resources = Arc::new(RequestResources::new(&state));
         let state = Arc::new(state);
@@ -146,8 +160,40 @@ impl Broker {
         state.transactions.start(state.topics.by_name(TRANSACTIONS_TOPIC), &connections, stop.clone());
         let maintenance = Maintenance::start(&state);
         connection::serve(bound, &state, &resources, &connections, &stop);
-        Ok(RunningBroker { state, resources, directory, addresses, connections, maintenance, stop: stop.drop_guard() })
+        if state.authentication.needs_polling() {
+            let (state, stop) = (Arc::clone(&state), stop.clone());
+            connections.spawn(async move { stop.run_until_cancelled(state.authentication.poll()).await });
+        }
+        let stop = stop.drop_guard();
+        Ok(RunningBroker { state, resources, directory, addresses, internal_access, connections, maintenance, stop })
     }
+}
+
+/// Binds the configured listeners, and the internal one if this process could not use a configured one freely.
+async fn bind(
+    config: &BrokerConfig,
+    security: &LoadedSecurity,
+) -> Result<(Vec<SecuredListener>, Option<InternalAccess>), StartError> {
+    let bind_one = async |listener: &ListenerConfig| {
+        let failed = |source| StartError::Listen { bind: listener.bind.clone(), source };
+        BoundListener::bind(listener, config.send_buffer_bytes).await.map_err(failed)
+    };
+    let mut listeners = Vec::new();
+    for (listener, security) in config.listeners.iter().zip(&security.listeners) {
+        let bound = bind_one(listener).await?;
+        security.warn_if_open(bound.listener.bound);
+        listeners.push(SecuredListener { bound, security: Arc::clone(security), is_internal: false });
+    }
+    if !config.authorization.is_enabled() && !config.has_listener(|protocol| protocol != SecurityProtocol::Plaintext) {
+        return Ok((listeners, None));
+    }
+    let internal =
+        ListenerConfig { name: "PILLION_INTERNAL".to_owned(), bind: "127.0.0.1:0".to_owned(), advertised: None };
+    let bound = bind_one(&internal).await?;
+    let (token, access) = InternalToken::generate(bound.listener.bound);
+    let security = Arc::new(ListenerSecurity::internal(config, &internal.name, token));
+    listeners.push(SecuredListener { bound, security, is_internal: true });
+    Ok((listeners, Some(access)))
 }
 
 impl RunningBroker {
@@ -161,6 +207,13 @@ impl RunningBroker {
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.addresses[0].1
+    }
+
+    /// The way in for code in this process. It exists if a listener is not PLAINTEXT or there is an authorizer;
+    /// otherwise, [`RunningBroker::address`] needs no credentials.
+    #[must_use]
+    pub fn internal_access(&self) -> Option<InternalAccess> {
+        self.internal_access.clone()
     }
 
     /// Looks at it from outside: what it has counted, and whether it is ready.
@@ -178,12 +231,21 @@ impl RunningBroker {
     /// Takes from another configuration what can be changed while the broker runs; what was changed by requests stays
     /// in force over it. Answers the keys that differ and wait for the next start.
     ///
+    /// The key stores, trust stores, key sets and SCRAM users file that the broker started with are read again.
+    ///
     /// # Errors
     /// [`StopError::RuntimeEnded`].
     pub async fn reload(&self, mut config: BrokerConfig) -> Result<Vec<&'static str>, StopError> {
         config.fit_to_volume(self.state.config.topic_defaults().volume);
         let state = Arc::clone(&self.state);
-        let reloaded = tokio::task::spawn_blocking(move || state.reload_settings(&config));
+        state.authentication.reload().await;
+        let reloaded = tokio::task::spawn_blocking(move || {
+            match Users::load(&state.config) {
+                Ok(users) => users.apply(&state.authentication.credentials, &state.catalogue),
+                Err(error) => tracing::warn!("{error}. The SCRAM users stay as they are"),
+            }
+            state.reload_settings(&config)
+        });
         reloaded.await.map_err(|_| StopError::RuntimeEnded)
     }
 
@@ -224,7 +286,11 @@ pub enum StopError {
     RuntimeEnded,
 }
 
-fn open(disk: Arc<dyn Disk>, mut config: BrokerConfig) -> Result<(BrokerState, DataDirectory), StartError> {
+fn open(
+    disk: Arc<dyn Disk>,
+    mut config: BrokerConfig,
+    security: LoadedSecurity,
+) -> Result<(BrokerState, DataDirectory), StartError> {
     let open_files = crate::server::descriptors::raise_limit().min(LogMemory::open_files_max(&config));
     let (root, maintenance) = (config.data_directory.clone(), Arc::<Signal>::default());
     let reserve = Arc::new(Reserve::new(disk, &root, Arc::clone(&maintenance)));
@@ -270,7 +336,7 @@ fn open(disk: Arc<dyn Disk>, mut config: BrokerConfig) -> Result<(BrokerState, D
         shared.disk().sync_all(&root).map_err(unreadable)?;
     }
     let identity = (directory.cluster_id().to_owned(), directory.directory_id());
-    let state = BrokerState::new(config, settings, identity, catalogue, shared);
+    let mut state = BrokerState::new(config, settings, identity, catalogue, shared);
     state.group_configs.load(&state.catalogue, &state.config).map_err(failed)?;
     Authorizer::load(state.authorizer.as_deref(), &state.catalogue).map_err(failed)?;
     state.topics.add(opened);
@@ -279,6 +345,7 @@ fn open(disk: Arc<dyn Disk>, mut config: BrokerConfig) -> Result<(BrokerState, D
     }
     // From here on only a clean stop leaves the marker again.
     directory.begin()?;
+    state.authentication.open(security, &state.catalogue).map_err(failed)?;
     prepare_volume(&state);
     Ok((state, directory))
 }

@@ -11,29 +11,47 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::Connection;
+use super::login::Login;
 use crate::api::dispatch::RequestResources;
+use crate::api::network::ResponseQueue;
 use crate::api::network::listener::{BoundListener, Listener};
+use crate::api::network::session::{ConnectionId, Session};
+use crate::config::SecurityProtocol;
+use crate::security::Principal;
+use crate::security::authentication::ListenerSecurity;
 use crate::state::BrokerState;
 
 /// How long to wait when the process has no descriptor left for a new connection.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// Connections to the internal listener. They are counted apart, so that other clients cannot lock the process out.
+const INTERNAL_CONNECTIONS_MAX: usize = 256;
+
+/// A bound listener with its security settings.
+pub(crate) struct SecuredListener {
+    pub(crate) bound: BoundListener,
+    pub(crate) security: Arc<ListenerSecurity>,
+    /// Whether it is the listener for this process's own connectors and console.
+    pub(crate) is_internal: bool,
+}
 
 /// Accepts connections on all `listeners` until `stop`. Each connection is a task of `connections`.
 pub(crate) fn serve(
-    listeners: Vec<BoundListener>,
+    listeners: Vec<SecuredListener>,
     broker: &Arc<BrokerState>,
     resources: &Arc<RequestResources>,
     connections: &TaskTracker,
     stop: &CancellationToken,
 ) {
     let limits = Arc::new(ConnectionLimits::default());
-    for BoundListener { listener, sockets } in listeners {
+    for SecuredListener { bound: BoundListener { listener, sockets }, security, is_internal } in listeners {
         for socket in sockets {
             let accept = Accept {
                 broker: Arc::clone(broker),
                 resources: Arc::clone(resources),
                 listener: Arc::clone(&listener),
-                limits: Arc::clone(&limits),
+                security: Arc::clone(&security),
+                is_internal,
+                limits: if is_internal { Arc::default() } else { Arc::clone(&limits) },
                 connections: connections.clone(),
                 stop: stop.clone(),
             };
@@ -46,6 +64,8 @@ struct Accept {
     broker: Arc<BrokerState>,
     resources: Arc<RequestResources>,
     listener: Arc<Listener>,
+    security: Arc<ListenerSecurity>,
+    is_internal: bool,
     limits: Arc<ConnectionLimits>,
     connections: TaskTracker,
     stop: CancellationToken,
@@ -71,7 +91,10 @@ impl Accept {
     fn admit(&self, stream: TcpStream, peer: SocketAddr) {
         let settings = self.broker.settings.in_force();
         let config = settings.config();
-        let maxima = (self.broker.limits.connections(&settings), config.connections_per_address_max);
+        let maxima = match self.is_internal {
+            true => (INTERNAL_CONNECTIONS_MAX, INTERNAL_CONNECTIONS_MAX),
+            false => (self.broker.limits.connections(&settings), config.connections_per_address_max),
+        };
         let Some(place) = ConnectionLimits::admit(&self.limits, peer.ip(), maxima) else {
             self.broker.metrics.connections_refused.add(1);
             if self.resources.accounts.connection_refusals.is_due() {
@@ -89,17 +112,25 @@ impl Accept {
             tracing::debug!(%peer, %error, "the connection closed immediately after it was accepted");
             return;
         }
-        let connection = Connection::new(
-            Arc::clone(&self.broker),
-            Arc::clone(&self.resources),
-            Arc::clone(&self.listener),
-            stream,
-            peer,
-        );
-        let (stop, metrics) = (self.stop.clone(), Arc::clone(&self.broker.metrics));
+        let (broker, resources) = (Arc::clone(&self.broker), Arc::clone(&self.resources));
+        let (id, listener) = (ConnectionId::next(), Arc::clone(&self.listener));
+        let session = Session { id, listener, peer, principal: Principal::Anonymous };
+        let (stop, metrics) = (self.stop.clone(), Arc::clone(&broker.metrics));
+        let security = Arc::clone(&self.security);
+        // Boxed, so that an established connection does not keep the memory of its login.
+        let established = Box::pin(async move {
+            if security.protocol != SecurityProtocol::Plaintext {
+                return Box::pin(Login { broker, resources, session }.run(&security, stream)).await;
+            }
+            let queue =
+                ResponseQueue::new(stream, None, Arc::clone(&broker.metrics), id, resources.accounts.backlog.clone());
+            Some(Connection::new(broker, resources, session, Arc::new(queue), None))
+        });
         metrics.connections_opened.add(1);
         self.connections.spawn(async move {
-            connection.run(stop).await;
+            if let Some(Some(connection)) = stop.run_until_cancelled(established).await {
+                connection.run(stop).await;
+            }
             metrics.connections_closed.add(1);
             drop(place);
         });

@@ -1,30 +1,30 @@
 //! One connection: reads frames, hands each request to its handler, minds deadlines.
 
 mod accept;
+mod login;
 mod produce_parser;
+mod refusal;
+mod sasl;
 mod streamed_produce;
 
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use pillion_wire::ApiMessage;
 use pillion_wire::messages::{ApiVersionsRequest, FetchRequest, HeartbeatRequest, MetadataRequest, ProduceRequest};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use crate::accounting::Charge;
+use crate::accounting::{Account, Charge};
 use crate::api::dispatch::{self, DispatchError, Flow, Parked, RequestResources};
 use crate::api::network::frame_reader::{Frame, FrameReader, Next};
-use crate::api::network::listener::Listener;
 use crate::api::network::request_memory::{Grant, MemoryWait};
 use crate::api::network::response_queue::ResponseQueue;
-use crate::api::network::session::{ConnectionId, Session};
-use crate::security::Principal;
+use crate::api::network::session::Session;
 use crate::state::BrokerState;
-pub(crate) use accept::serve;
+pub(crate) use accept::{SecuredListener, serve};
+use sasl::{Peer, Sasl};
 use streamed_produce::{Progress, StreamedProduce};
 
 /// How long answers in flight may take to be sent once the broker stops.
@@ -43,6 +43,10 @@ pub(crate) struct Connection {
     frames: FrameReader,
     /// The memory of the read buffer.
     buffer_charge: Charge,
+    /// The memory of the input that the TLS session holds.
+    tls_charge: Charge,
+    /// The SASL state, if the session expires.
+    sasl: Option<Box<Sasl>>,
     /// The Produce request that is being read batch by batch.
     streamed: Option<Box<StreamedProduce>>,
     /// The large frame's place among those who wait for memory; nothing is read meanwhile.
@@ -68,18 +72,19 @@ impl Connection {
     fn new(
         broker: Arc<BrokerState>,
         resources: Arc<RequestResources>,
-        listener: Arc<Listener>,
-        stream: TcpStream,
-        peer: SocketAddr,
+        session: Session,
+        queue: Arc<ResponseQueue>,
+        sasl: Option<Box<Sasl>>,
     ) -> Self {
-        let (id, accounts) = (ConnectionId::next(), &resources.accounts);
         Self {
-            queue: Arc::new(ResponseQueue::new(stream, Arc::clone(&broker.metrics), id, accounts.backlog.clone())),
-            buffer_charge: accounts.buffers.charge(0),
+            queue,
+            buffer_charge: resources.accounts.buffers.charge(0),
+            tls_charge: resources.accounts.tls_buffers.charge(0),
+            sasl,
             streamed: None,
             broker,
             resources,
-            session: Session { id, listener, peer, principal: Principal::Anonymous },
+            session,
             frames: FrameReader::default(),
             waiting: None,
             parked: Vec::new(),
@@ -112,11 +117,13 @@ impl Connection {
             if next < deadline.deadline() || deadline.is_elapsed() {
                 deadline.as_mut().reset(next);
             }
-            let may_read = self.may_read();
+            let awaits_tls_memory = self.awaits_tls_memory();
+            let may_read = self.may_read() && !awaits_tls_memory;
             let event = tokio::select! {
                 biased;
                 () = &mut stopped => Event::Stop,
-                readable = queue.stream().readable(), if may_read => readable.map(|()| Event::Readable)?,
+                readable = queue.readable(), if may_read => readable.map(|()| Event::Readable)?,
+                () = within_limit(&self.resources.accounts.tls_buffers, awaits_tls_memory) => Event::Tended,
                 grant = memory(&mut self.waiting) => Event::Memory(grant),
                 tended = queue.tend() => tended.map(|()| Event::Tended)?,
                 () = &mut deadline => Event::Deadline,
@@ -149,13 +156,28 @@ impl Connection {
     fn read(&mut self) -> io::Result<bool> {
         let is_between_frames = !self.has_part();
         self.frames.set_memory_short(self.resources.accounts.buffers.is_exceeded());
-        match self.frames.read_from(self.queue.stream()) {
+        let received = match self.queue.tls() {
+            Some(mut tls) => {
+                let is_memory_short = !self.frames.has_large() && self.resources.accounts.tls_buffers.is_exceeded();
+                let received = tls.read(self.queue.stream(), self.frames.next_room(), is_memory_short);
+                self.tls_charge.set(tls.charged_bytes());
+                received
+            }
+            None => self.frames.read_from(self.queue.stream()),
+        };
+        match received {
             Ok(0) => return Ok(false),
             Ok(received) => {
                 self.last_active = Instant::now();
                 self.broker.metrics.received_bytes.add(received as u64);
             }
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(true),
+            // Part of a TLS record may have arrived, which begins a frame too.
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                if is_between_frames {
+                    self.frame_began = Instant::now();
+                }
+                return Ok(true);
+            }
             Err(error) => return Err(error),
         }
         if is_between_frames {
@@ -184,7 +206,9 @@ impl Connection {
                 Ok(Next::Part) => break,
                 Err(error) => {
                     self.broker.metrics.protocol_errors.add(1);
-                    tracing::warn!(peer = %self.session.peer, listener = self.session.listener.name, "{error}");
+                    if !error.is_other_protocol() || self.resources.accounts.wrong_protocols.is_due() {
+                        tracing::warn!(peer = %self.session.peer, listener = self.session.listener.name, "{error}");
+                    }
                     return false;
                 }
             }
@@ -211,7 +235,9 @@ impl Connection {
                 }
             }
             match self.frames.peek().filter(|(size, _)| *size <= self.broker.config.request_bytes_max) {
-                Some((size, ProduceRequest::KEY)) if size > limits.whole_produce_bytes => {
+                Some((size, ProduceRequest::KEY))
+                    if size > limits.whole_produce_bytes && self.sasl.as_ref().is_none_or(|sasl| sasl.is_valid()) =>
+                {
                     self.frames.consume(size_of::<i32>());
                     self.streamed =
                         Some(Box::new(StreamedProduce::new(&self.broker, &self.resources, &self.queue, *limits, size)));
@@ -226,7 +252,19 @@ impl Connection {
 
     /// Whether a request has begun to arrive and has not ended.
     fn has_part(&self) -> bool {
-        self.frames.has_part() || self.streamed.is_some()
+        self.frames.has_part() || self.streamed.is_some() || self.queue.tls().is_some_and(|tls| tls.has_part())
+    }
+
+    /// Whether a large TLS record has begun, for the rest of which there is no memory now.
+    fn awaits_tls_memory(&self) -> bool {
+        self.queue.tls().is_some_and(|tls| tls.needs_memory())
+            && !self.frames.has_large()
+            && self.resources.accounts.tls_buffers.is_exceeded()
+    }
+
+    /// Whether the connection holds TLS input that it cannot process until its client has taken responses.
+    fn hoards_tls_memory(&self) -> bool {
+        self.queue.tls().is_some_and(|tls| tls.charged_bytes() > 0) && !self.may_read() && self.waiting.is_none()
     }
 
     fn ask_for_memory(&mut self, held: usize, size: usize) {
@@ -257,6 +295,9 @@ impl Connection {
 
     /// Hands one request to its handler; false when the connection is to be closed.
     async fn handle(&mut self, frame: Frame) -> bool {
+        if self.streamed.is_none() && self.sasl.as_ref().is_some_and(|sasl| sasl.intercepts(&frame.bytes)) {
+            return Box::pin(self.reauthenticate(frame)).await;
+        }
         if self.resources.accounts.pending.is_exceeded() && !self.is_urgent(&frame) {
             self.release_buffer();
             self.resources.accounts.pending.within_limit().await;
@@ -286,6 +327,18 @@ impl Connection {
             Err(error) => return self.refuse(&error),
         }
         true
+    }
+
+    /// Handles a frame of a connection that authenticates again, or should have; false when it is to be closed.
+    async fn reauthenticate(&mut self, frame: Frame) -> bool {
+        let Self { broker, resources, queue, session, sasl: Some(sasl), .. } = self else { return false };
+        let Err(refusal) = sasl.handle(Peer { broker, resources, queue, session }, &frame.bytes).await else {
+            return true;
+        };
+        refusal.report(broker, resources, session);
+        drop(frame);
+        self.drain().await;
+        false
     }
 
     /// Whether a request need not wait for memory: it is small, it is its connection's only one, and it is of an API that
@@ -318,7 +371,8 @@ impl Connection {
 
     /// When the frame that is arriving must be whole; the time does not run while the broker itself does not read.
     fn frame_deadline(&self) -> Option<Instant> {
-        (self.has_part() && self.may_read()).then(|| self.frame_began + self.broker.config.frame_timeout)
+        let is_arriving = self.has_part() && self.may_read() && !self.awaits_tls_memory();
+        (is_arriving || self.hoards_tls_memory()).then(|| self.frame_began + self.broker.config.frame_timeout)
     }
 
     /// Answers parked requests that are due; false when the connection has been silent for too long.
@@ -330,6 +384,10 @@ impl Connection {
             }
             !parked.is_done()
         });
+        if self.hoards_tls_memory() && !self.resources.accounts.tls_buffers.is_exceeded() {
+            // Nobody needs that memory.
+            self.frame_began = now;
+        }
         if self.frame_deadline().is_some_and(|deadline| deadline <= now) {
             tracing::warn!(peer = %self.session.peer, "closing the connection: a request did not arrive completely within socket.frame.timeout.ms");
             return false;
@@ -342,7 +400,7 @@ impl Connection {
         (self.waiting.is_some() || !self.queue.is_empty()) && !self.queue.is_blocked()
     }
 
-    /// Sends what was in flight when the broker was told to stop.
+    /// Sends the responses in flight before the connection is closed.
     async fn drain(&mut self) {
         for parked in self.parked.drain(..) {
             parked.expire();
@@ -359,6 +417,12 @@ async fn memory(waiting: &mut Option<MemoryWait>) -> Grant {
         Some(wait) => wait.await,
         None => std::future::pending().await,
     }
+}
+
+/// Waits until an account has room; for ever unless the connection `is_waiting` for that.
+async fn within_limit(account: &Account, is_waiting: bool) {
+    // Boxed, so that it adds nothing to the size of connections that never wait.
+    if is_waiting { Box::pin(account.within_limit()).await } else { std::future::pending().await }
 }
 
 impl Drop for Connection {

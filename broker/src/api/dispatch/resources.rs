@@ -19,7 +19,7 @@ impl RequestResources {
         Self {
             fetches: FetchState::new(&broker.config, &broker.limits),
             memory: RequestMemory::within(&broker.limits),
-            accounts: RequestAccounts::new(broker.limits.requests.as_ref()),
+            accounts: RequestAccounts::new(&broker.limits),
         }
     }
 }

@@ -19,16 +19,22 @@ const ANY_NODE: i32 = -1;
 
 /// Answers the list.
 pub(crate) fn handle(call: Call, request: ApiVersionsRequest) -> Flow {
-    if let Err(error) = check(&request, call.version(), &call.broker) {
-        return call.answer(&ApiVersionsResponse { error_code: error.code(), ..ApiVersionsResponse::default() });
+    let response = response(&call.broker, &request, call.version());
+    call.answer(&response)
+}
+
+/// The response to a request in a supported version.
+pub(crate) fn response(broker: &BrokerState, request: &ApiVersionsRequest, version: i16) -> ApiVersionsResponse {
+    if let Err(error) = check(request, version, broker) {
+        return ApiVersionsResponse { error_code: error.code(), ..ApiVersionsResponse::default() };
     }
-    let lowest = if call.version() == 3 { 1 } else { 0 };
-    call.answer(&ApiVersionsResponse {
+    let lowest = if version == 3 { 1 } else { 0 };
+    ApiVersionsResponse {
         supported_features: FEATURES.iter().filter(|feature| feature.min >= lowest).map(supported).collect(),
         finalized_features_epoch: features::EPOCH,
         finalized_features: FEATURES.iter().filter(|feature| feature.finalized > 0).map(finalized).collect(),
         ..list(ErrorCode::None)
-    })
+    }
 }
 
 /// Whether the client says who it is, and has reached whom it expects, if it says so: both cluster and node, or neither.
@@ -47,7 +53,12 @@ fn check(request: &ApiVersionsRequest, version: i16, broker: &BrokerState) -> Re
 
 /// Tells a newer client what it may ask.
 pub(crate) fn answer_unsupported(responder: Responder) {
-    responder.answer_in_version(&list(ErrorCode::UnsupportedVersion), 0);
+    responder.answer_in_version(&unsupported(), 0);
+}
+
+/// The response, in version 0, to a request in a version that is not supported.
+pub(crate) fn unsupported() -> ApiVersionsResponse {
+    list(ErrorCode::UnsupportedVersion)
 }
 
 fn list(error: ErrorCode) -> ApiVersionsResponse {

@@ -42,8 +42,16 @@ pub(crate) enum FrameError {
     },
 }
 
+impl FrameError {
+    /// Whether the bytes are the beginning of another protocol.
+    pub(crate) fn is_other_protocol(&self) -> bool {
+        let Self::Length { prefix, .. } = self;
+        !looks_like(*prefix).is_empty()
+    }
+}
+
 /// What other protocols' first bytes are.
-fn looks_like(prefix: [u8; 4]) -> &'static str {
+pub(crate) fn looks_like(prefix: [u8; 4]) -> &'static str {
     match &prefix {
         [0x16, 0x03, ..] => ": this looks like TLS, but the listener is plaintext",
         b"GET " | b"POST" | b"PUT " | b"HEAD" | b"OPTI" | b"DELE" | b"CONN" | b"PATC" | b"TRAC" | b"PRI " => {
@@ -123,7 +131,7 @@ impl FrameReader {
     }
 
     /// Where the next bytes go, and how many at most.
-    fn next_room(&mut self) -> (&mut dyn BufMut, usize) {
+    pub(crate) fn next_room(&mut self) -> (&mut dyn BufMut, usize) {
         match &mut self.large {
             Some(large) => {
                 let room = large.room();

@@ -4,11 +4,14 @@ mod accounts;
 mod backlog;
 pub(crate) mod frame_reader;
 pub(crate) mod listener;
+pub(crate) mod login_memory;
 pub(crate) mod produce_collector;
 pub(crate) mod request_memory;
 mod responder;
 pub(crate) mod response_queue;
+mod scratch;
 pub(crate) mod session;
+pub(crate) mod tls;
 
 pub(crate) use accounts::RequestAccounts;
 pub(crate) use frame_reader::{Frame, FrameReader};

@@ -5,6 +5,8 @@
 //! task take over, or when a log's bytes have left memory since they were looked for: a blocking thread brings them
 //! back then, for whoever sends is often on the event loop.
 
+mod encrypted;
+
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::os::fd::AsFd;
@@ -18,6 +20,7 @@ use tokio::sync::{Notify, Semaphore};
 
 use super::backlog::Backlog;
 use super::session::ConnectionId;
+use super::tls::TlsSession;
 use crate::metrics::Metrics;
 use crate::platform;
 use crate::storage::disk::residency;
@@ -65,6 +68,10 @@ struct State {
     front_sent_bytes: usize,
     /// The memory of a response that is being collected while its request arrives.
     collected_bytes: usize,
+    /// The memory of ciphertext that the socket has not taken. Its plaintext has left the slots.
+    encrypted_bytes: usize,
+    /// The queue is blocked only so that other tasks can run.
+    has_used_turn: bool,
     /// Whether the connection counts in the broker's [`Backlog`].
     is_in_backlog: bool,
     /// The socket took no more, or memory has no more: the connection's task goes on.
@@ -81,6 +88,8 @@ struct State {
 /// The answers of one connection.
 pub(crate) struct ResponseQueue {
     stream: TcpStream,
+    /// Locked after `state`, or alone.
+    tls: Option<Box<Mutex<TlsSession>>>,
     state: Mutex<State>,
     /// Tells the connection's task that the queue is blocked, has room again, or is closed.
     changed: Notify,
@@ -92,11 +101,13 @@ pub(crate) struct ResponseQueue {
 impl ResponseQueue {
     pub(crate) fn new(
         stream: TcpStream,
+        tls: Option<TlsSession>,
         metrics: Arc<Metrics>,
         id: ConnectionId,
         backlog: Option<Arc<Backlog>>,
     ) -> Self {
-        Self { stream, state: Mutex::new(State::default()), changed: Notify::new(), metrics, id, backlog }
+        let tls = tls.map(|tls| Box::new(Mutex::new(tls)));
+        Self { stream, tls, state: Mutex::new(State::default()), changed: Notify::new(), metrics, id, backlog }
     }
 
     /// Where answers are counted.
@@ -107,6 +118,19 @@ impl ResponseQueue {
     /// The socket, for reading.
     pub(crate) fn stream(&self) -> &TcpStream {
         &self.stream
+    }
+
+    /// The TLS session, for reading. No other method may be called while it is held.
+    pub(crate) fn tls(&self) -> Option<MutexGuard<'_, TlsSession>> {
+        self.tls.as_ref().map(|tls| tls.lock())
+    }
+
+    /// Waits until there may be something to read.
+    pub(crate) async fn readable(&self) -> io::Result<()> {
+        if self.tls().is_some_and(|tls| tls.has_input()) {
+            return Ok(());
+        }
+        self.stream.readable().await
     }
 
     /// A place for the next answer.
@@ -144,7 +168,7 @@ impl ResponseQueue {
     /// Reports the memory that this queue holds, which may close this or other connections.
     fn update_backlog(self: &Arc<Self>, mut state: MutexGuard<'_, State>) {
         let Some(backlog) = &self.backlog else { return };
-        let bytes = state.unsent_bytes + state.front_sent_bytes + state.collected_bytes;
+        let bytes = state.unsent_bytes + state.front_sent_bytes + state.collected_bytes + state.encrypted_bytes;
         let counts = bytes > UNCOUNTED_BYTES && !state.closed;
         if std::mem::replace(&mut state.is_in_backlog, counts) || counts {
             backlog.set(self.id, Arc::downgrade(self), if counts { bytes } else { 0 });
@@ -163,6 +187,9 @@ impl ResponseQueue {
             backlog.set(self.id, Weak::new(), 0);
         }
         drop(state);
+        if let Some(mut tls) = self.tls() {
+            tls.close(&self.stream);
+        }
         // It fails only where the other end was quicker.
         let _ = rustix::net::shutdown(&self.stream, rustix::net::Shutdown::Both);
         self.changed.notify_one();
@@ -180,7 +207,8 @@ impl ResponseQueue {
 
     /// Whether every request has been answered.
     pub(crate) fn is_empty(&self) -> bool {
-        self.state.lock().slots.is_empty()
+        let state = self.state.lock();
+        state.slots.is_empty() && state.encrypted_bytes == 0
     }
 
     /// Whether the other end takes nothing more for now.
@@ -197,17 +225,26 @@ impl ResponseQueue {
         Ok(())
     }
 
+    /// Waits until the socket has taken the responses that are ready.
+    pub(crate) async fn flush(self: &Arc<Self>) -> io::Result<()> {
+        while self.is_blocked() && !self.is_closed() {
+            self.tend().await?;
+        }
+        Ok(())
+    }
+
     /// Waits for the next change that concerns the connection's task, having sent what a blocked socket takes.
     /// Cancelling loses nothing.
     pub(crate) async fn tend(self: &Arc<Self>) -> io::Result<()> {
-        let (is_blocked, missing) = {
+        let (is_blocked, missing, has_used_turn) = {
             let mut state = self.state.lock();
-            (state.blocked, state.missing.take())
+            (state.blocked, state.missing.take(), std::mem::take(&mut state.has_used_turn))
         };
         if is_blocked {
             let is_brought = missing.is_some();
             match missing {
                 Some(slice) => bring(slice).await,
+                None if has_used_turn => tokio::task::yield_now().await,
                 None => self.stream.writable().await?,
             }
             let mut state = self.state.lock();
@@ -223,11 +260,19 @@ impl ResponseQueue {
     /// Sends the answers in front, as far as they are ready and the socket takes them.
     fn send_ready(&self, state: &mut State) {
         let was_full = !state.has_room();
+        match self.tls() {
+            Some(mut tls) => self.send_encrypted(&mut tls, state),
+            None => self.send_plain(state),
+        }
+        // Otherwise nobody is woken: the connection's task has nothing to do.
+        if state.blocked || state.closed || was_full || (state.draining && state.slots.is_empty()) {
+            self.changed.notify_one();
+        }
+    }
+
+    fn send_plain(&self, state: &mut State) {
         while !state.closed {
-            while matches!(state.slots.front(), Some(Slot::Ready(parts)) if parts.is_empty()) {
-                state.slots.pop_front();
-                state.first += 1;
-            }
+            state.pop_answered();
             let sent = match front_part(&state.slots) {
                 None => break,
                 Some(Part::File(slice)) if !std::mem::take(&mut state.is_brought) && !is_in_memory(slice) => {
@@ -250,18 +295,10 @@ impl ResponseQueue {
                 Err(_) => state.closed = true,
             }
         }
-        // Otherwise nobody is woken: the connection's task has nothing to do.
-        if state.blocked || state.closed || was_full || (state.draining && state.slots.is_empty()) {
-            self.changed.notify_one();
-        }
     }
 
     fn send_bytes(&self, slots: &VecDeque<Slot>) -> io::Result<usize> {
-        let ready = slots.iter().map_while(|slot| match slot {
-            Slot::Ready(parts) => Some(parts),
-            Slot::Waiting => None,
-        });
-        let bytes = ready.flatten().map_while(|part| match part {
+        let bytes = ready_parts(slots).map_while(|part| match part {
             Part::Bytes(bytes) => Some(IoSlice::new(bytes)),
             Part::File(_) => None,
         });
@@ -298,6 +335,15 @@ async fn bring(slice: LogSlice) {
     let _ = brought.await;
 }
 
+/// The parts that can be sent now, in order.
+fn ready_parts(slots: &VecDeque<Slot>) -> impl Iterator<Item = &Part> {
+    let ready = slots.iter().map_while(|slot| match slot {
+        Slot::Ready(parts) => Some(parts),
+        Slot::Waiting => None,
+    });
+    ready.flatten()
+}
+
 fn front_part(slots: &VecDeque<Slot>) -> Option<&Part> {
     match slots.front()? {
         Slot::Ready(parts) => parts.front(),
@@ -308,6 +354,14 @@ fn front_part(slots: &VecDeque<Slot>) -> Option<&Part> {
 impl State {
     fn has_room(&self) -> bool {
         self.slots.len() < IN_FLIGHT_MAX && self.unsent_bytes < UNSENT_BYTES_MAX
+    }
+
+    /// Removes the slots in front that have nothing left to send.
+    fn pop_answered(&mut self) {
+        while matches!(self.slots.front(), Some(Slot::Ready(parts)) if parts.is_empty()) {
+            self.slots.pop_front();
+            self.first += 1;
+        }
     }
 
     /// Takes `sent` bytes off the parts in front, over as many answers as they span.

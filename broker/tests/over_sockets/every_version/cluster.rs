@@ -3,6 +3,7 @@
 use pillion_wire::Request;
 use pillion_wire::messages::alter_partition_reassignments::{ReassignablePartition, ReassignableTopic};
 use pillion_wire::messages::alter_replica_log_dirs::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
+use pillion_wire::messages::alter_user_scram_credentials::ScramCredentialDeletion;
 use pillion_wire::messages::describe_client_quotas::ComponentData;
 use pillion_wire::messages::describe_log_dirs::DescribableLogDirTopic;
 use pillion_wire::messages::describe_topic_partitions::TopicRequest;
@@ -11,10 +12,12 @@ use pillion_wire::messages::elect_leaders::TopicPartitions;
 use pillion_wire::messages::list_partition_reassignments::ListPartitionReassignmentsTopics;
 use pillion_wire::messages::update_features::FeatureUpdateKey;
 use pillion_wire::messages::{
-    AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest, CreateAclsRequest, DeleteAclsRequest,
-    DescribeAclsRequest, DescribeClientQuotasRequest, DescribeDelegationTokenRequest, DescribeLogDirsRequest,
-    DescribeQuorumRequest, DescribeTopicPartitionsRequest, DescribeUserScramCredentialsRequest, ElectLeadersRequest,
-    ListConfigResourcesRequest, ListPartitionReassignmentsRequest, UpdateFeaturesRequest, describe_quorum,
+    AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest, AlterUserScramCredentialsRequest,
+    CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest, DescribeClientQuotasRequest,
+    DescribeDelegationTokenRequest, DescribeLogDirsRequest, DescribeQuorumRequest, DescribeTopicPartitionsRequest,
+    DescribeUserScramCredentialsRequest, ElectLeadersRequest, ListConfigResourcesRequest,
+    ListPartitionReassignmentsRequest, SaslAuthenticateRequest, SaslHandshakeRequest, UpdateFeaturesRequest,
+    describe_quorum,
 };
 
 use super::World;
@@ -125,6 +128,11 @@ fn security(world: &mut World) {
     let users = Some(vec![UserName { name: "nobody".to_owned() }]);
     let credentials = DescribeUserScramCredentialsRequest { users };
     answered_with(world, &credentials, |answer| answer.results[0].error_code, 91);
+    let deletions = vec![ScramCredentialDeletion { name: "nobody".to_owned(), mechanism: 1 }];
+    let deletion = AlterUserScramCredentialsRequest { deletions, upsertions: Vec::new() };
+    answered_with(world, &deletion, |answer| answer.results[0].error_code, 91);
+    answered_with(world, &SaslHandshakeRequest { mechanism: "PLAIN".to_owned() }, |answer| answer.error_code, 34);
+    answered_with(world, &SaslAuthenticateRequest::default(), |answer| answer.error_code, 34);
     for (entity_type, code) in [("user", 0), ("bogus", 35), ("", 42)] {
         let component = ComponentData { entity_type: entity_type.to_owned(), match_type: 2, r#match: None };
         let quotas = DescribeClientQuotasRequest { components: vec![component], strict: false };

@@ -1,0 +1,205 @@
+//! The SCRAM credentials: in memory for logins, and in the catalogue under `scram/MECHANISM/USER`.
+//!
+//! A login as an unknown user gets a decoy credential, so that the salt and the iteration count do not reveal whether
+//! the user exists. The decoy's salt is derived from the name and a stored secret, so it stays the same across
+//! restarts. Its form and iteration count imitate a real credential, because each admin client has its own.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard, RwLock};
+use pillion_wire::Message;
+use ring::hmac;
+
+use super::scram::{ITERATIONS_MIN, ScramMechanism};
+use crate::metadata::catalogue::{Catalogue, CatalogueError};
+
+/// The prefix of the credentials' keys in the catalogue.
+pub(crate) const PREFIX: &str = "scram/";
+const SECRET_KEY: &str = "scram-secret";
+/// The length of the salts that the broker generates.
+pub(super) const SALT_BYTES: usize = 32;
+/// The memory of a credential here and in the catalogue, without its name and salt.
+const CREDENTIAL_BYTES: usize = 768;
+
+/// A stored credential. It cannot be used to log in, but it allows guessing the password offline.
+#[derive(Clone, PartialEq, Message)]
+#[message(versions = "0", flexible = "0+")]
+pub(crate) struct CredentialRecord {
+    pub(crate) salt: Bytes,
+    pub(crate) stored_key: Bytes,
+    pub(crate) server_key: Bytes,
+    pub(crate) iterations: i32,
+}
+
+impl std::fmt::Debug for CredentialRecord {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("CredentialRecord").field("iterations", &self.iterations).finish_non_exhaustive()
+    }
+}
+
+#[derive(Clone, PartialEq, Message)]
+#[message(versions = "0", flexible = "0+")]
+struct SecretRecord {
+    secret: Bytes,
+}
+
+impl std::fmt::Debug for SecretRecord {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.write_str("SecretRecord")
+    }
+}
+
+/// The key of a credential, without [`PREFIX`].
+pub(crate) fn key(mechanism: ScramMechanism, user: &str) -> String {
+    format!("{}/{user}", mechanism.name())
+}
+
+/// A new credential for a user, or its deletion.
+pub(crate) type Change = (ScramMechanism, String, Option<CredentialRecord>);
+
+/// The users and credentials of one mechanism.
+type Entries = BTreeMap<[u8; 32], (String, CredentialRecord)>;
+
+/// All SCRAM credentials.
+pub(crate) struct Credentials {
+    /// Keys the digests of user names.
+    secret: hmac::Key,
+    /// Ordered by the digest of the name, so that an unknown user has a stable neighbour for its decoy to imitate.
+    entries: RwLock<[Entries; 2]>,
+    /// The memory in use. The lock is held during a change.
+    bytes: Mutex<usize>,
+    bytes_max: usize,
+}
+
+impl Credentials {
+    pub(super) fn new(bytes_max: usize) -> Self {
+        let secret = hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>());
+        Self { secret, entries: RwLock::default(), bytes: Mutex::new(0), bytes_max }
+    }
+
+    /// Loads the stored credentials. If clients can log in with SASL, this also stores the decoys' secret. Blocks.
+    pub(crate) fn load(&mut self, catalogue: &Catalogue, has_logins: bool) -> Result<(), CatalogueError> {
+        let stored = catalogue.entries::<SecretRecord>(SECRET_KEY)?.pop().map(|(_, record)| record);
+        let record = stored.unwrap_or_else(|| {
+            let record = SecretRecord { secret: Bytes::copy_from_slice(&rand::random::<[u8; 32]>()) };
+            // The broker must start on a full disk. The decoys then change at the next start.
+            if has_logins && let Err(error) = catalogue.put_entries(SECRET_KEY, [(String::new(), Some(record.clone()))])
+            {
+                tracing::warn!(%error, "cannot store the secret that hides which SCRAM users exist");
+            }
+            record
+        });
+        self.secret = hmac::Key::new(hmac::HMAC_SHA256, &record.secret);
+        for mechanism in ScramMechanism::ALL {
+            let stored = catalogue.entries(&format!("{PREFIX}{}", key(mechanism, "")))?;
+            self.edit().remember(stored.into_iter().map(|(user, record)| (mechanism, user, Some(record))));
+        }
+        Ok(())
+    }
+
+    fn digest(&self, mechanism: ScramMechanism, user: &str) -> [u8; 32] {
+        let mut digest = [0; 32];
+        digest.copy_from_slice(hmac::sign(&self.secret, key(mechanism, user).as_bytes()).as_ref());
+        digest
+    }
+
+    /// The iteration count of a user's credential, if there is one.
+    pub(crate) fn iterations(&self, mechanism: ScramMechanism, user: &str) -> Option<i32> {
+        let digest = self.digest(mechanism, user);
+        self.entries.read()[index(mechanism)].get(&digest).map(|(_, record)| record.iterations)
+    }
+
+    /// The names of all users, once for each of their credentials.
+    pub(crate) fn users(&self) -> Vec<String> {
+        self.entries.read().iter().flat_map(BTreeMap::values).map(|(user, _)| user.clone()).collect()
+    }
+
+    /// The user's credential, or a decoy that no password matches.
+    pub(super) fn for_login(&self, mechanism: ScramMechanism, user: &str) -> CredentialRecord {
+        let digest = self.digest(mechanism, user);
+        let entries = self.entries.read();
+        let entries = &entries[index(mechanism)];
+        let neighbour = entries.range(digest..).next().or_else(|| entries.first_key_value());
+        // Built in either case, so that both take the same time.
+        let decoy = self.decoy(mechanism, &digest, neighbour.map(|(_, (_, record))| record));
+        neighbour.filter(|(found, _)| **found == digest).map_or(decoy, |(_, (_, record))| record.clone())
+    }
+
+    fn decoy(
+        &self,
+        mechanism: ScramMechanism,
+        digest: &[u8; 32],
+        model: Option<&CredentialRecord>,
+    ) -> CredentialRecord {
+        const BASE_36: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
+        // No user's key starts with a zero byte, so these digests differ from those of names.
+        let block =
+            |number: u32| hmac::sign(&self.secret, &[&number.to_be_bytes()[..], digest].concat()).as_ref().to_vec();
+        let length = model.map_or(SALT_BYTES, |model| model.salt.len());
+        let mut salt: Vec<u8> = (0..).flat_map(block).take(length).collect();
+        // Java's admin client generates salts as base 36 text.
+        if model.is_some_and(|model| model.salt.iter().all(|byte| BASE_36.contains(byte))) {
+            salt.iter_mut().for_each(|byte| *byte = BASE_36[usize::from(*byte) % BASE_36.len()]);
+        }
+        mechanism.credential(&rand::random::<[u8; 32]>(), &salt, model.map_or(ITERATIONS_MIN, |model| model.iterations))
+    }
+
+    /// Begins a change. This blocks while another one is being written.
+    pub(crate) fn edit(&self) -> Edit<'_> {
+        Edit { credentials: self, bytes: self.bytes.lock(), admitted_bytes: 0 }
+    }
+}
+
+fn index(mechanism: ScramMechanism) -> usize {
+    mechanism as usize - 1
+}
+
+fn memory(user: &str, record: &CredentialRecord) -> usize {
+    CREDENTIAL_BYTES + 2 * (user.len() + record.salt.len())
+}
+
+/// The exclusive right to change the credentials.
+pub(crate) struct Edit<'a> {
+    credentials: &'a Credentials,
+    bytes: MutexGuard<'a, usize>,
+    admitted_bytes: usize,
+}
+
+impl Edit<'_> {
+    /// Whether there is memory for a credential besides those admitted before. An existing one can always be replaced.
+    pub(crate) fn admit(&mut self, mechanism: ScramMechanism, user: &str, record: &CredentialRecord) -> bool {
+        if self.credentials.iterations(mechanism, user).is_some() {
+            return true;
+        }
+        let admitted_bytes = self.admitted_bytes + memory(user, record);
+        let fits = *self.bytes + admitted_bytes <= self.credentials.bytes_max;
+        if fits {
+            self.admitted_bytes = admitted_bytes;
+        }
+        fits
+    }
+
+    /// Makes the changes durable, and then effective. Blocks.
+    pub(crate) fn commit(&mut self, catalogue: &Catalogue, changes: Vec<Change>) -> Result<(), CatalogueError> {
+        if !changes.is_empty() {
+            let records = changes.iter().map(|(mechanism, user, record)| (key(*mechanism, user), record.clone()));
+            catalogue.put_entries(PREFIX, records)?;
+            self.remember(changes);
+        }
+        Ok(())
+    }
+
+    pub(super) fn remember(&mut self, changes: impl IntoIterator<Item = Change>) {
+        for (mechanism, user, record) in changes {
+            let digest = self.credentials.digest(mechanism, &user);
+            *self.bytes += record.as_ref().map_or(0, |record| memory(&user, record));
+            let entries = &mut self.credentials.entries.write()[index(mechanism)];
+            let previous = match record {
+                Some(record) => entries.insert(digest, (user, record)),
+                None => entries.remove(&digest),
+            };
+            *self.bytes -= previous.map_or(0, |(user, record)| memory(&user, &record));
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! The PLAIN mechanism (RFC 4616), with the users of a JAAS line.
+
+use std::collections::HashMap;
+
+use ring::digest::{SHA256, digest};
+use subtle::ConstantTimeEq;
+
+use super::jaas::LoginModule;
+
+/// The user name and the password of a PLAIN message.
+pub(crate) fn parse(message: &[u8]) -> Result<(&str, &str), &'static str> {
+    let mut fields = str::from_utf8(message).map_err(|_| "the message is not UTF-8")?.split('\0');
+    let (Some(authorization_id), Some(user), Some(password), None) =
+        (fields.next(), fields.next(), fields.next(), fields.next())
+    else {
+        return Err("the message does not have three fields");
+    };
+    if user.is_empty() || password.is_empty() {
+        return Err("the user name or the password is empty");
+    }
+    if !authorization_id.is_empty() && authorization_id != user {
+        return Err("the authorization id differs from the user name");
+    }
+    Ok((user, password))
+}
+
+/// A secret that is compared by its digest, so that the time reveals neither its content nor its length.
+#[derive(Default)]
+pub(super) struct Secret([u8; 32]);
+
+impl Secret {
+    pub(super) fn new(text: &str) -> Self {
+        let mut secret = Self::default();
+        secret.0.copy_from_slice(digest(&SHA256, text.as_bytes()).as_ref());
+        secret
+    }
+
+    pub(super) fn matches(&self, text: &str) -> bool {
+        self.0.ct_eq(&Self::new(text).0).into()
+    }
+}
+
+/// The users of one listener.
+pub(super) struct PlainUsers(HashMap<String, Secret>);
+
+impl PlainUsers {
+    /// Collects the `user_NAME` options. The first module that has a user counts.
+    pub(super) fn of<'a>(modules: impl DoubleEndedIterator<Item = &'a LoginModule>) -> Self {
+        let options = modules.rev().flat_map(|module| &module.options);
+        let users =
+            options.filter_map(|(key, password)| Some((key.strip_prefix("user_")?.to_owned(), Secret::new(password))));
+        Self(users.collect())
+    }
+
+    pub(super) fn contains(&self, user: &str) -> bool {
+        self.0.contains_key(user)
+    }
+
+    pub(super) fn verify(&self, user: &str, password: &str) -> bool {
+        // No password has the default digest.
+        self.0.get(user).unwrap_or(&Secret::default()).matches(password)
+    }
+}
