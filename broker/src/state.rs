@@ -4,6 +4,7 @@ mod admission;
 mod alterations;
 mod deletion;
 mod internal_topics;
+mod share_upkeep;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -19,6 +20,7 @@ use crate::config::{BrokerConfig, DynamicConfigError, Limits, Settings, Settings
 use crate::coordinator::groups::coordinator::{BrokerCluster, GroupCoordinator};
 use crate::coordinator::groups::limits::GroupLimits;
 use crate::coordinator::runtime::CoordinatorMemory;
+use crate::coordinator::share::coordinator::ShareCoordinator;
 use crate::coordinator::transactions::coordinator::TransactionCoordinator;
 use crate::coordinator::transactions::limits::TransactionLimits;
 use crate::metadata::catalogue::{Catalogue, CatalogueError, ConfigEntry, GroupConfigs, Topic, TopicRecord, Topics};
@@ -49,6 +51,8 @@ pub(crate) struct BrokerState {
     pub(crate) partitions: Arc<PartitionShared>,
     /// Consumer groups and their committed offsets.
     pub(crate) groups: Arc<GroupCoordinator>,
+    /// Share groups' progress in each partition.
+    pub(crate) shares: ShareCoordinator,
     /// The settings of single groups.
     pub(crate) group_configs: Arc<GroupConfigs>,
     /// Transactional producers and what is in their transactions.
@@ -155,6 +159,7 @@ impl BrokerState {
             Arc::new(BrokerCluster { topics: Arc::clone(&topics), group_configs: Arc::clone(&group_configs) });
         let groups =
             Arc::new(GroupCoordinator::new(GroupLimits { memory: memory.clone(), cluster, ..(&config).into() }));
+        let shares = ShareCoordinator::new(&config, Arc::clone(&group_configs), Arc::clone(&topics), memory.clone());
         let transaction_limits = TransactionLimits { memory, ..(&config).into() };
         let (for_markers, of_offsets) = (Arc::clone(&topics), Arc::clone(&groups));
         let transactions =
@@ -175,6 +180,7 @@ impl BrokerState {
             catalogue,
             partitions,
             groups,
+            shares,
             group_configs,
             transactions,
             authorizer,

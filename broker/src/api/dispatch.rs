@@ -125,6 +125,11 @@ pub(crate) static APIS: &[Api] = &[
     api!(DescribeTopicPartitionsRequest, handlers::describe_topic_partitions::handle),
     api!(ShareGroupHeartbeatRequest, handlers::share_group_heartbeat::handle),
     api!(ShareGroupDescribeRequest, handlers::share_group_describe::handle),
+    api!(ShareFetchRequest, handlers::share_fetch::handle),
+    api!(ShareAcknowledgeRequest, handlers::share_acknowledge::handle),
+    api!(DescribeShareGroupOffsetsRequest, handlers::describe_share_group_offsets::handle),
+    api!(AlterShareGroupOffsetsRequest, handlers::alter_share_group_offsets::handle),
+    api!(DeleteShareGroupOffsetsRequest, handlers::delete_share_group_offsets::handle),
 ];
 
 /// A request on its way to its handler.

@@ -23,6 +23,11 @@ impl Partition {
         }
     }
 
+    /// The offset below which a sync has covered the log, whatever `log.durability` is.
+    pub(crate) fn synced_end(&self) -> i64 {
+        self.state.lock().durable_end
+    }
+
     /// Bytes of its batches.
     pub(crate) fn size(&self) -> u64 {
         self.state.lock().log.size()

@@ -158,6 +158,8 @@ impl Broker {
         let (connections, stop) = (TaskTracker::new(), CancellationToken::new());
         state.groups.start(state.topics.by_name(OFFSETS_TOPIC), &connections, stop.clone());
         state.transactions.start(state.topics.by_name(TRANSACTIONS_TOPIC), &connections, stop.clone());
+        state.shares.start(&connections, stop.clone());
+        connections.spawn(Arc::clone(&state).run_share_upkeep(stop.clone()));
         let maintenance = Maintenance::start(&state);
         connection::serve(bound, &state, &resources, &connections, &stop);
         if state.authentication.needs_polling() {
@@ -259,6 +261,7 @@ impl RunningBroker {
         // Members that wait for others are told to come again, or the connections would wait with them.
         state.groups.stop();
         state.transactions.stop();
+        state.shares.stop();
         connections.close();
         connections.wait().await;
         let close = move || {

@@ -11,6 +11,7 @@ use crate::config::{BrokerConfig, DynamicConfigError, Scope, SettingsInForce};
 use crate::metadata::catalogue::{Topic, TopicRecord, TopicUsage};
 use crate::partition::Partition;
 use crate::storage::log::LogConfig;
+use crate::storage::names::SHARE_STATE_TOPIC;
 
 impl BrokerState {
     /// Keeps topics from being made, changed or deleted until it is dropped.
@@ -29,6 +30,9 @@ impl BrokerState {
         let _one_at_a_time = self.topic_changes.lock();
         let topic = self.topics.by_name(name).ok_or(TopicChangeError::Unknown)?;
         let config = change(&topic.config).map_err(TopicChangeError::from)?.over(&self.topic_defaults());
+        if name == SHARE_STATE_TOPIC && config.is_for_share_state() != topic.config.is_for_share_state() {
+            return Err(TopicChangeError::from(TopicConfigError::ShareState).into());
+        }
         self.check_resize(&topic, topic.partitions.len(), &config)?;
         if validate_only || config == topic.config {
             return Ok(());

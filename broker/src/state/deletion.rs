@@ -74,6 +74,7 @@ impl BrokerState {
         let topic = self.topics.by_name(name).ok_or(TopicChangeError::Unknown)?;
         self.catalogue.put_topics([(name.to_owned(), None)])?;
         self.topics.remove(&[name]);
+        self.shares.forget_deleted_topics();
         self.groups.topic_deleted(&topic.name);
         // Whoever waits for the partitions is told before any of the files may fail.
         topic.partitions.iter().for_each(|partition| partition.delete());

@@ -2,11 +2,15 @@
 
 use pillion_wire::ErrorCode;
 
-use crate::config::topic::TopicConfig;
+use crate::config::topic::{SHARE_STATE_SETTINGS, TopicConfig};
 use crate::coordinator::groups::coordinator::OFFSETS_TOPIC;
+use crate::coordinator::share::coordinator::SHARE_STATE_TOPIC;
 use crate::coordinator::transactions::coordinator::TRANSACTIONS_TOPIC;
 use crate::metadata::catalogue::Topic;
 use crate::state::{BrokerState, TopicChangeError, TopicRefusal, TopicSpec};
+
+/// Pruning frees whole segments, so small ones keep the state topic small.
+const SHARE_SEGMENT_BYTES: u32 = 4 << 20;
 
 impl BrokerState {
     /// Becomes the coordinator of consumer groups. Blocks; must be called within the runtime.
@@ -29,13 +33,35 @@ impl BrokerState {
         Ok(())
     }
 
+    /// Becomes the coordinator of share partitions; as [`BrokerState::lead_groups`].
+    ///
+    /// # Errors
+    /// As there, and if a user's topic has the name of the state topic.
+    pub(crate) fn lead_shares(&self) -> Result<(), ErrorCode> {
+        let topic = self.internal_topic(SHARE_STATE_TOPIC, self.config.share_groups.state_partitions)?;
+        if !topic.is_internal() {
+            if self.topic_refusals.is_due() {
+                tracing::error!(
+                    "share groups are unavailable, because a user's topic is named {SHARE_STATE_TOPIC}. Copy its records to another topic and delete it"
+                );
+            }
+            return Err(ErrorCode::CoordinatorNotAvailable);
+        }
+        self.shares.lead(&topic.partitions);
+        Ok(())
+    }
+
     fn internal_topic(&self, name: &str, partitions: i32) -> Result<std::sync::Arc<Topic>, ErrorCode> {
         if let Some(topic) = self.topics.by_name(name) {
             return Ok(topic);
         }
         // Kafka's 100 MiB, or less on a small volume: an active segment is never compacted.
-        let segment_bytes = self.topic_defaults().volume.internal_segment_bytes().to_string();
-        let entries = [("cleanup.policy", "compact"), ("segment.bytes", segment_bytes.as_str())];
+        let segment_bytes = self.topic_defaults().volume.internal_segment_bytes();
+        let (segment_bytes, policy): (_, &[_]) = match name {
+            SHARE_STATE_TOPIC => (segment_bytes.min(SHARE_SEGMENT_BYTES.into()).to_string(), &SHARE_STATE_SETTINGS),
+            _ => (segment_bytes.to_string(), &[("cleanup.policy", "compact")]),
+        };
+        let entries = policy.iter().copied().chain([("segment.bytes", segment_bytes.as_str())]);
         let config = TopicConfig::new(entries, &self.topic_defaults()).map_err(|error| {
             tracing::error!(%error, "a setting of the internal topic {name} is invalid");
             ErrorCode::CoordinatorNotAvailable

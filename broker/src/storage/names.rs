@@ -16,7 +16,10 @@ const FILE_NAME_BYTES_MAX: usize = 255;
 pub(crate) const RESERVED: [&str; 2] = ["__pillion_catalogue", "__cluster_metadata"];
 
 /// The coordinators' topics.
-pub(crate) const INTERNAL: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
+pub(crate) const INTERNAL: [&str; 3] = ["__consumer_offsets", "__transaction_state", SHARE_STATE_TOPIC];
+
+/// The topic of share partitions' state. Earlier releases let users create a topic of this name.
+pub(crate) const SHARE_STATE_TOPIC: &str = "__share_group_state";
 
 /// A name no topic may have.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]

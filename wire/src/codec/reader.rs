@@ -244,7 +244,8 @@ impl<'a> Reader<'a> {
         if count > left {
             return Err(DecodeError::ArrayTooLong { count, left });
         }
-        self.elements = self.elements.saturating_add(count);
+        // Eight single bytes count as one element: a share consumer may send an acknowledgement type for each record.
+        self.elements = self.elements.saturating_add(if size == 1 { count.div_ceil(8) } else { count });
         if self.elements > self.elements_max {
             return Err(DecodeError::TooLarge);
         }

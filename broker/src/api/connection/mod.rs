@@ -433,5 +433,6 @@ impl Drop for Connection {
             parked.abandon();
         }
         self.resources.fetches.disconnected(self.session.id);
+        self.resources.share_sessions.disconnected(self.session.id, &self.broker.shares);
     }
 }

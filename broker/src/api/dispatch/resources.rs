@@ -1,6 +1,7 @@
 //! The state that requests share across connections.
 
 use crate::api::handlers::fetch::FetchState;
+use crate::api::handlers::share_sessions::ShareSessions;
 use crate::api::network::{RequestAccounts, RequestMemory};
 use crate::state::BrokerState;
 
@@ -8,6 +9,7 @@ use crate::state::BrokerState;
 pub(crate) struct RequestResources {
     /// Fetch sessions, and the limit on concurrent disk reads.
     pub(crate) fetches: FetchState,
+    pub(crate) share_sessions: ShareSessions,
     /// The memory of large frames that are being received or handled.
     pub(crate) memory: RequestMemory,
     /// The memory of decoded requests, responses and read buffers.
@@ -18,6 +20,7 @@ impl RequestResources {
     pub(crate) fn new(broker: &BrokerState) -> Self {
         Self {
             fetches: FetchState::new(&broker.config, &broker.limits),
+            share_sessions: ShareSessions::default(),
             memory: RequestMemory::within(&broker.limits),
             accounts: RequestAccounts::new(&broker.limits),
         }

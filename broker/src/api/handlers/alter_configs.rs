@@ -1,4 +1,4 @@
-//! AlterConfigs (33), versions 0 to 2: replaces all settings of topics and brokers; what is not named falls back.
+//! AlterConfigs (33), versions 0 to 2: replaces all settings of topics, brokers and groups; what is not named falls back.
 //!
 //! A topic's fall back to the broker's; those of this broker to those of every broker, those to what it started with.
 //! Which can change at run time, the settings' table says.
@@ -9,13 +9,12 @@ use pillion_wire::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
 use super::blocking;
 use super::config_resources::{
-    BROKER_LOGGER, Refusal, Resource, alter_broker, alter_topic, authorize, coded, null_value, once, resource_of,
-    times_named,
+    BROKER_LOGGER, Refusal, Resource, alter_broker, alter_group, alter_topic, authorize, coded, null_value, once,
+    resource_of, times_named,
 };
 use crate::api::dispatch::{Call, Flow};
-use crate::config::topic::TopicConfig;
+use crate::config::topic::{ConfigChange, TopicConfig};
 use crate::security::Operation;
-use crate::state::BrokerState;
 
 /// Changes the settings and answers once that is durable.
 pub(crate) fn handle(call: Call, request: AlterConfigsRequest) -> Flow {
@@ -25,7 +24,7 @@ pub(crate) fn handle(call: Call, request: AlterConfigsRequest) -> Flow {
             let key = (resource.resource_type, resource.resource_name.clone());
             let outcome = once(&named, &key)
                 .and_then(|()| authorize(&call.access(), Operation::AlterConfigs, key.0, &key.1))
-                .and_then(|()| alter(&call.broker, &resource, request.validate_only));
+                .and_then(|()| alter(&call, &resource, request.validate_only));
             let (error_code, error_message) = coded(outcome);
             let (resource_type, resource_name) = key;
             AlterConfigsResourceResponse { error_code, error_message, resource_type, resource_name }
@@ -35,7 +34,8 @@ pub(crate) fn handle(call: Call, request: AlterConfigsRequest) -> Flow {
     })
 }
 
-fn alter(broker: &BrokerState, resource: &AlterConfigsResource, validate_only: bool) -> Result<(), Refusal> {
+fn alter(call: &Call, resource: &AlterConfigsResource, validate_only: bool) -> Result<(), Refusal> {
+    let broker = &*call.broker;
     if resource.resource_type == BROKER_LOGGER {
         return Err((
             ErrorCode::InvalidRequest,
@@ -53,6 +53,10 @@ fn alter(broker: &BrokerState, resource: &AlterConfigsResource, validate_only: b
         Resource::Topic(topic) => {
             let defaults = broker.topic_defaults();
             alter_topic(broker, topic, validate_only, |_| TopicConfig::new(entries, &defaults))
+        }
+        Resource::Group(group) => {
+            let changes = entries.into_iter().map(|(name, value)| (name, ConfigChange::Set(value.to_owned())));
+            alter_group((broker, &call.access()), group, (changes, true), validate_only)
         }
         Resource::Broker(scope) => {
             alter_broker(broker, scope, validate_only, |settings| settings.replaced(scope, entries))

@@ -5,8 +5,11 @@ use std::hash::Hash;
 
 use pillion_wire::ErrorCode;
 
-use crate::config::topic::{TopicConfig, TopicConfigError};
+use crate::config::group::{GroupConfig, check_dead_letter_topic};
+use crate::config::topic::{ConfigChange, TopicConfig, TopicConfigError};
 use crate::config::{DynamicConfigError, Scope, SettingsInForce};
+use crate::coordinator::groups::limits::TEXT_BYTES_MAX;
+use crate::metadata::catalogue::GroupConfigChangeError;
 use crate::security::{self, Access, Operation};
 use crate::state::BrokerState;
 use crate::storage::in_words;
@@ -20,7 +23,7 @@ pub(super) const BROKER: i8 = 4;
 pub(super) const BROKER_LOGGER: i8 = 8;
 /// A subscription to clients' metrics, of which there are none.
 pub(super) const CLIENT_METRICS: i8 = 16;
-/// A group's settings, of which there are none.
+/// A group's settings.
 pub(super) const GROUP: i8 = 32;
 /// A resource, or a setting, that is not changed.
 pub(super) type Refusal = (ErrorCode, String);
@@ -31,6 +34,8 @@ pub(super) enum Resource<'a> {
     Topic(&'a str),
     /// The broker's.
     Broker(Scope),
+    /// This group's, whether or not it exists.
+    Group(&'a str),
 }
 
 /// Authorizes DescribeConfigs or AlterConfigs on a resource. An unknown type is left to be refused as invalid.
@@ -61,7 +66,8 @@ pub(super) fn resource_of<'a>(
         BROKER if name.is_empty() => Ok(Resource::Broker(Scope::EveryBroker)),
         BROKER => check_node(broker, name).map(|()| Resource::Broker(Scope::ThisBroker)),
         CLIENT_METRICS => invalid("client metrics are not supported".to_owned()),
-        GROUP => invalid("group configs are not supported".to_owned()),
+        GROUP if (1..=TEXT_BYTES_MAX).contains(&name.len()) => Ok(Resource::Group(name)),
+        GROUP => invalid(format!("a group id must have 1 to {TEXT_BYTES_MAX} bytes")),
         other => invalid(format!("unknown resource type {other}")),
     }
 }
@@ -120,6 +126,41 @@ pub(super) fn alter_broker(
             tracing::warn!(error = in_words(&error), "cannot change the broker's settings");
         }
         (code, in_words(&error))
+    })
+}
+
+/// Changes a group's settings, or with `replaces` sets all of them.
+///
+/// The broker writes dead letters with its own authority, so whoever directs them to a topic must be allowed to write
+/// to it.
+pub(super) fn alter_group<'a>(
+    (broker, access): (&BrokerState, &Access),
+    group_id: &str,
+    (changes, replaces): (impl IntoIterator<Item = (&'a str, ConfigChange)>, bool),
+    validate_only: bool,
+) -> Result<(), Refusal> {
+    let settings = broker.settings.in_force();
+    let change = |old: &GroupConfig| {
+        let empty = GroupConfig::load([], settings.config());
+        let new = if replaces { &empty } else { old }.changed(changes, settings.config());
+        let new = new.map_err(|error| (ErrorCode::InvalidConfig, error.to_string()))?;
+        let dead_letters =
+            |config: &GroupConfig| (config.share.dead_letter_topic.clone(), config.share.copies_dead_letters);
+        if let Some(topic) = new.share.dead_letter_topic.as_ref().filter(|_| dead_letters(&new) != dead_letters(old)) {
+            check_topic_name(topic).map_err(|error| (ErrorCode::InvalidConfig, format!("the dead-letter {error}")))?;
+            check_dead_letter_topic(topic, settings.config())
+                .map_err(|error| (ErrorCode::InvalidConfig, error.to_string()))?;
+            access.authorize(Operation::Write, security::Resource::Topic(topic))?;
+        }
+        Ok(new)
+    };
+    broker.group_configs.alter(&broker.catalogue, group_id, validate_only, change).map_err(|error| match error {
+        GroupConfigChangeError::Refused(refusal) => refusal,
+        GroupConfigChangeError::Full => (ErrorCode::PolicyViolation, error.to_string()),
+        GroupConfigChangeError::Catalogue(_) => {
+            tracing::warn!(error = in_words(&error), "cannot change a group's settings");
+            (ErrorCode::KafkaStorageError, in_words(&error))
+        }
     })
 }
 

@@ -1,6 +1,6 @@
-//! DescribeConfigs (32), versions 1 to 4: settings of topics and of this broker, with sources and documentation.
+//! DescribeConfigs (32), versions 1 to 4: settings of topics, groups and this broker, with sources and documentation.
 //!
-//! A broker without a name stands for what was set for every broker while they run. Groups and clients' metrics have no
+//! A broker without a name stands for what was set for every broker while they run. Clients' metrics have no
 //! settings here.
 
 mod broker_settings;
@@ -24,11 +24,13 @@ use super::{broker_loggers, off_the_loop, waiting};
 use crate::api::dispatch::{Call, Flow};
 use crate::api::network::Responder;
 use crate::config::Layer;
+use crate::config::group::{GROUP_CONFIG_KEYS, GroupConfigKey};
 use crate::security::{Access, Operation};
 use crate::state::BrokerState;
 use crate::storage::names::check_topic_name;
 
 const SOURCE_TOPIC: i8 = 1;
+const SOURCE_GROUP: i8 = 8;
 
 /// Resources that are described inline: each is some kilobytes.
 const INLINE_MAX: usize = 8;
@@ -94,7 +96,8 @@ fn other(broker: &BrokerState, resource: &DescribeConfigsResource) -> Described 
         BROKER if name.is_empty() => Ok(BrokerSettings::of(broker).describe_for_every_broker()),
         BROKER => check_node(broker, name).map(|()| BrokerSettings::of(broker).describe()),
         BROKER_LOGGER => broker_loggers::describe(broker, name),
-        GROUP | CLIENT_METRICS if !name.is_empty() => Ok(Vec::new()),
+        GROUP if !name.is_empty() => Ok(group(broker, name)),
+        CLIENT_METRICS if !name.is_empty() => Ok(Vec::new()),
         GROUP | CLIENT_METRICS => Err((ErrorCode::InvalidRequest, "the resource name must not be empty".to_owned())),
         other => Err((ErrorCode::InvalidRequest, format!("unknown resource type {other}"))),
     }
@@ -120,6 +123,28 @@ fn topic(broker: &BrokerState, name: &str, inherited: &[Inherited]) -> Described
         }
     };
     Ok(inherited.iter().map(describe).collect())
+}
+
+fn group(broker: &BrokerState, group_id: &str) -> Vec<DescribeConfigsResourceResult> {
+    let config = broker.group_configs.get(group_id);
+    let describe = |key: &GroupConfigKey| {
+        let own = config.entries().get(key.name).map(|value| synonym(key.name, value.clone(), SOURCE_GROUP));
+        let broker_key = key.broker_key();
+        let layer = if broker.config.given.contains(broker_key.as_str()) { Layer::Start } else { Layer::BuiltIn };
+        let inherited_from = if crate::config::setting(&broker_key).is_some() { &broker_key } else { key.name };
+        let inherited = synonym(inherited_from, key.default_value(&broker.config), source(layer));
+        let effective = own.as_ref().unwrap_or(&inherited);
+        DescribeConfigsResourceResult {
+            name: key.name.to_owned(),
+            value: effective.value.clone(),
+            config_source: effective.source,
+            synonyms: own.into_iter().chain([inherited]).collect(),
+            config_type: key.kind as i8,
+            documentation: Some(key.documentation.to_owned()),
+            ..DescribeConfigsResourceResult::default()
+        }
+    };
+    GROUP_CONFIG_KEYS.iter().map(describe).collect()
 }
 
 fn synonym(name: &str, value: String, source: i8) -> DescribeConfigsSynonym {

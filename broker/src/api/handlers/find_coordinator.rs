@@ -1,8 +1,8 @@
 //! FindCoordinator (10), versions 0 to 6: which node coordinates a group, or a transactional id.
 //!
 //! It is this one. The first question makes the topic it is about, compacted: `__consumer_offsets` with
-//! `offsets.topic.num.partitions` partitions, `__transaction_state` with `transaction.state.log.num.partitions`. Left
-//! out: share groups, which are answered with INVALID_REQUEST.
+//! `offsets.topic.num.partitions` partitions, `__transaction_state` with `transaction.state.log.num.partitions`. The
+//! share coordinator is this node too, but only Kafka's brokers ask for it, so that creates nothing.
 
 use pillion_wire::ErrorCode;
 use pillion_wire::messages::find_coordinator::Coordinator;
@@ -62,7 +62,8 @@ fn respond(
         KEY_TYPE_GROUP | KEY_TYPE_TRANSACTION => led.map_err(|error| {
             (error, "the coordinator's internal topic cannot be created. See the broker's log for the cause")
         }),
-        _ => Err((ErrorCode::InvalidRequest, "this broker coordinates consumer groups and transactions only")),
+        KEY_TYPE_SHARE if call.version() >= 6 => Ok(()),
+        _ => Err((ErrorCode::InvalidRequest, "unknown coordinator key type")),
     };
     let mut coordinators = request.coordinator_keys.iter().zip(denials).map(|(key, denied)| {
         let message = denied.and_then(Denied::message).unwrap_or_default();

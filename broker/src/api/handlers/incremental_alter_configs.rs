@@ -1,4 +1,4 @@
-//! IncrementalAlterConfigs (44), versions 0 to 1: changes single settings of topics and brokers, and no others.
+//! IncrementalAlterConfigs (44), versions 0 to 1: changes single settings of topics, brokers and groups, and no others.
 //!
 //! A setting is set, deleted, or, if it is a list, appended to or subtracted from (KIP-339). The levels of a broker's
 //! loggers are changed here too (KIP-412).
@@ -10,14 +10,13 @@ use pillion_wire::messages::incremental_alter_configs::{
 use pillion_wire::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
 use super::config_resources::{
-    BROKER_LOGGER, Refusal, Resource, alter_broker, alter_topic, authorize, coded, null_value, once, resource_of,
-    times_named,
+    BROKER_LOGGER, Refusal, Resource, alter_broker, alter_group, alter_topic, authorize, coded, null_value, once,
+    resource_of, times_named,
 };
 use super::{blocking, broker_loggers};
 use crate::api::dispatch::{Call, Flow};
 use crate::config::topic::ConfigChange;
 use crate::security::Operation;
-use crate::state::BrokerState;
 
 /// Changes the settings and answers once that is durable.
 pub(crate) fn handle(call: Call, request: IncrementalAlterConfigsRequest) -> Flow {
@@ -27,7 +26,7 @@ pub(crate) fn handle(call: Call, request: IncrementalAlterConfigsRequest) -> Flo
             let key = (resource.resource_type, resource.resource_name.clone());
             let outcome = once(&named, &key)
                 .and_then(|()| authorize(&call.access(), Operation::AlterConfigs, key.0, &key.1))
-                .and_then(|()| alter(&call.broker, &resource, request.validate_only));
+                .and_then(|()| alter(&call, &resource, request.validate_only));
             let (error_code, error_message) = coded(outcome);
             let (resource_type, resource_name) = key;
             AlterConfigsResourceResponse { error_code, error_message, resource_type, resource_name }
@@ -37,7 +36,8 @@ pub(crate) fn handle(call: Call, request: IncrementalAlterConfigsRequest) -> Flo
     })
 }
 
-fn alter(broker: &BrokerState, resource: &AlterConfigsResource, validate_only: bool) -> Result<(), Refusal> {
+fn alter(call: &Call, resource: &AlterConfigsResource, validate_only: bool) -> Result<(), Refusal> {
+    let broker = &*call.broker;
     if resource.resource_type == BROKER_LOGGER {
         return broker_loggers::alter(broker, &resource.resource_name, &resource.configs, validate_only);
     }
@@ -49,6 +49,7 @@ fn alter(broker: &BrokerState, resource: &AlterConfigsResource, validate_only: b
             let defaults = broker.topic_defaults();
             alter_topic(broker, topic, validate_only, |config| config.changed(changes, &defaults))
         }
+        Resource::Group(group) => alter_group((broker, &call.access()), group, (changes, false), validate_only),
         Resource::Broker(scope) => {
             alter_broker(broker, scope, validate_only, |settings| settings.changed(scope, changes))
         }

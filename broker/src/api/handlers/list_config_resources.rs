@@ -1,6 +1,6 @@
-//! ListConfigResources (74), versions 0 to 1: what can have settings: topics, this broker and its logger (KIP-1142).
+//! ListConfigResources (74), versions 0 to 1: what can have settings: topics, groups, this broker and its logger (KIP-1142).
 //!
-//! There are no groups with settings and no subscriptions to clients' metrics, which are all that version 0 asks for.
+//! Only groups that have settings are listed. There are no subscriptions to clients' metrics, which are all that version 0 asks for.
 
 use pillion_wire::ErrorCode;
 use pillion_wire::messages::list_config_resources::ConfigResource;
@@ -31,6 +31,9 @@ pub(crate) fn handle(call: Call, request: ListConfigResourcesRequest) -> Flow {
     if is_wanted(TOPIC) {
         let topics = call.broker.topics.snapshot().sorted();
         config_resources.extend(topics.iter().map(|topic| resource(TOPIC, topic.name.to_string())));
+    }
+    if is_wanted(GROUP) {
+        config_resources.extend(call.broker.group_configs.group_ids().into_iter().map(|group| resource(GROUP, group)));
     }
     call.answer(&ListConfigResourcesResponse { config_resources, ..ListConfigResourcesResponse::default() })
 }

@@ -8,7 +8,7 @@ use super::listener::Listener;
 use crate::security::Principal;
 
 /// Tells a connection from every other of this process.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct ConnectionId(u64);
 
 impl ConnectionId {

@@ -54,6 +54,19 @@ pub(crate) enum GroupConfigError {
     NotAList(&'static str),
     #[error("{0}.session.timeout.ms must be greater than {0}.heartbeat.interval.ms")]
     HeartbeatTooSlow(&'static str),
+    #[error(
+        "the dead-letter topic's name must start with {0:?}. Choose such a name, or change errors.deadletterqueue.topic.name.prefix"
+    )]
+    DeadLetterPrefix(String),
+}
+
+/// Checks that the broker allows dead letters in a topic of this name.
+///
+/// # Errors
+/// [`GroupConfigError::DeadLetterPrefix`].
+pub(crate) fn check_dead_letter_topic(name: &str, broker: &BrokerConfig) -> Result<(), GroupConfigError> {
+    let prefix = &broker.share_groups.dead_letter_prefix;
+    if name.starts_with(prefix) { Ok(()) } else { Err(GroupConfigError::DeadLetterPrefix(prefix.clone())) }
 }
 
 impl GroupConfig {

@@ -188,7 +188,7 @@ pub(crate) const TOPIC_CONFIG_KEYS: &[TopicConfigKey] = &[
     ),
     kept!(
         Boolean "errors.deadletterqueue.group.enable" = "false", any_boolean, "true or false",
-        "no effect: share groups are not supported"
+        "whether share groups may write their dead letters to the topic"
     ),
     number!(
         Long "file.delete.delay.ms", file_delete_delay_ms: i64, 0.., ["log.segment.delete.delay.ms"],

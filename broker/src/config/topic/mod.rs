@@ -20,6 +20,10 @@ pub(crate) use keys::{ConfigKind, TOPIC_CONFIG_KEYS, TopicConfigKey, topic_confi
 pub(crate) use text::list;
 pub(crate) use values::{CleanupPolicy, TopicValues};
 
+/// The settings that Kafka and this broker give `__share_group_state`, and by which it is recognized.
+pub(crate) const SHARE_STATE_SETTINGS: [(&str, &str); 3] =
+    [("cleanup.policy", "delete"), ("compression.type", "producer"), ("retention.ms", "-1")];
+
 /// A setting that is not taken.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub(crate) enum TopicConfigError {
@@ -44,6 +48,11 @@ pub(crate) enum TopicConfigError {
         /// The larger one.
         max: i64,
     },
+    /// A change that would turn share groups' state into a user's topic, or the reverse.
+    #[error(
+        "cleanup.policy=delete, compression.type=producer and retention.ms=-1 mark __share_group_state as the state of share groups, so that combination can be neither removed nor set"
+    )]
+    ShareState,
     /// A change that only lists can have.
     #[error("{0} is not a list, so it can be set or deleted but not appended to or subtracted from")]
     NoList(&'static str),
@@ -144,6 +153,21 @@ impl TopicConfig {
         self.values.timestamp_type
     }
 }
+
+impl TopicConfig {
+    /// Whether the topic has [`SHARE_STATE_SETTINGS`] as its own.
+    pub(crate) fn is_for_share_state(&self) -> bool {
+        SHARE_STATE_SETTINGS.iter().all(|(key, value)| self.entries.get(key).is_some_and(|own| own == value))
+    }
+
+    /// `errors.deadletterqueue.group.enable`.
+    pub(crate) fn accepts_dead_letters(&self) -> bool {
+        self.entries.get(DEAD_LETTERS_ENABLED).is_some_and(|value| value == "true")
+    }
+}
+
+/// The key with which a topic agrees to be a share group's dead-letter topic.
+pub(crate) const DEAD_LETTERS_ENABLED: &str = "errors.deadletterqueue.group.enable";
 
 /// The key of a name.
 fn find(name: &str) -> Option<&'static TopicConfigKey> {

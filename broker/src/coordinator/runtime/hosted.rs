@@ -113,6 +113,11 @@ impl<S: Shard> Hosted<S> {
         self.runtime.spawn_blocking(work);
     }
 
+    /// Runs a task on the runtime, whatever thread this is called on.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.runtime.spawn(task);
+    }
+
     /// Asks the shard something it answers on the spot.
     ///
     /// # Errors

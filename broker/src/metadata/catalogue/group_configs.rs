@@ -9,7 +9,7 @@ use thiserror::Error;
 
 use super::{Catalogue, CatalogueError, ConfigEntry};
 use crate::accounting::{Account, Charge};
-use crate::config::group::{GroupConfig, GroupConfigError};
+use crate::config::group::GroupConfig;
 use crate::config::{BrokerConfig, MemoryBudget};
 
 const PREFIX: &str = "group-config/";
@@ -38,9 +38,9 @@ pub(crate) struct GroupConfigs {
 
 /// A group's settings could not be changed.
 #[derive(Debug, Error)]
-pub(crate) enum GroupConfigChangeError {
-    #[error(transparent)]
-    Config(#[from] GroupConfigError),
+pub(crate) enum GroupConfigChangeError<E> {
+    #[error("the change was refused")]
+    Refused(E),
     #[error("there is no room for more group configs. Delete those of unused groups, or raise {}", MemoryBudget::KEY)]
     Full,
     #[error("cannot write the catalogue")]
@@ -86,16 +86,16 @@ impl GroupConfigs {
     ///
     /// # Errors
     /// [`GroupConfigChangeError`]; nothing is changed then.
-    pub(crate) fn alter(
+    pub(crate) fn alter<E>(
         &self,
         catalogue: &Catalogue,
         group_id: &str,
         validate_only: bool,
-        change: impl FnOnce(&GroupConfig) -> Result<GroupConfig, GroupConfigError>,
-    ) -> Result<(), GroupConfigChangeError> {
+        change: impl FnOnce(&GroupConfig) -> Result<GroupConfig, E>,
+    ) -> Result<(), GroupConfigChangeError<E>> {
         let _changing = self.changing.lock();
         let old = self.get(group_id);
-        let new = change(&old)?;
+        let new = change(&old).map_err(GroupConfigChangeError::Refused)?;
         let growth = footprint(group_id, &new).saturating_sub(footprint(group_id, &old));
         let is_too_many = growth > 0 && old.entries().is_empty() && self.groups.read().len() >= GROUPS_MAX;
         if is_too_many || !self.account.has_room(growth, GROWTH_PERCENT) {

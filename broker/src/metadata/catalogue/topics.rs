@@ -12,7 +12,7 @@ use uuid::Uuid;
 use crate::config::PARTITION_BYTES;
 use crate::config::topic::TopicConfig;
 use crate::partition::Partition;
-use crate::storage::names::is_internal;
+use crate::storage::names::{SHARE_STATE_TOPIC, is_internal};
 
 /// The memory of a topic without its partitions, including its entry in the catalogue.
 const TOPIC_BYTES: usize = 1_536;
@@ -75,9 +75,9 @@ impl Topic {
         self.partitions.get(usize::try_from(index).ok()?)
     }
 
-    /// Whether it is one of the broker's own.
+    /// Whether it is one of the broker's own. A `__share_group_state` that a user created stays that user's topic.
     pub(crate) fn is_internal(&self) -> bool {
-        is_internal(&self.name)
+        is_internal(&self.name) && (&*self.name != SHARE_STATE_TOPIC || self.config.is_for_share_state())
     }
 
     /// Its share of the broker's limits.

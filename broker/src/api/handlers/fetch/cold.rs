@@ -35,7 +35,7 @@ const READ_BYTES_MAX: usize = 32 << 10;
 const BATCH_FRONT_BYTES: usize = 12;
 
 /// Bytes ready to be sent.
-pub(super) enum Part {
+pub(crate) enum Part {
     /// Read already.
     Bytes(Bytes),
     /// To be sent by sendfile.
@@ -44,7 +44,7 @@ pub(super) enum Part {
 
 impl Part {
     /// The records of an answer whose slices to be sent are `slices`.
-    pub(super) fn into_records(self, slices: &mut Vec<LogSlice>) -> Records {
+    pub(crate) fn into_records(self, slices: &mut Vec<LogSlice>) -> Records {
         match self {
             Self::Bytes(bytes) => Records::Bytes(bytes),
             Self::File(slice) => {
@@ -60,7 +60,7 @@ impl Part {
 ///
 /// # Errors
 /// What the operating system answers.
-pub(super) fn in_memory(slice: &LogSlice) -> io::Result<Option<Part>> {
+pub(crate) fn in_memory(slice: &LogSlice) -> io::Result<Option<Part>> {
     if is_small(slice) {
         let mut bytes = vec![0; slice.length];
         return match slice.file.read_cached_at(slice.position, &mut bytes) {
@@ -86,7 +86,7 @@ pub(super) fn in_memory(slice: &LogSlice) -> io::Result<Option<Part>> {
 ///
 /// # Errors
 /// What the operating system answers.
-pub(super) fn from_disk(slice: &LogSlice, budget: &mut usize) -> io::Result<Part> {
+pub(crate) fn from_disk(slice: &LogSlice, budget: &mut usize) -> io::Result<Part> {
     if is_small(slice) {
         *budget = budget.saturating_sub(slice.length);
         let mut bytes = vec![0; slice.length];

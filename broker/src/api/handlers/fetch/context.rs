@@ -30,7 +30,7 @@ const SESSION_PARTITIONS_MAX: usize = 250_000;
 pub(crate) struct FetchState {
     sessions: Mutex<SessionCache>,
     /// Answers that may wait for the disk at the same time.
-    pub(super) cold_reads: Arc<Semaphore>,
+    pub(crate) cold_reads: Arc<Semaphore>,
     /// Read-aheads that may go on at the same time.
     pub(super) read_aheads: Arc<Semaphore>,
     unparked: WarningRate,

@@ -7,7 +7,7 @@
 //! Left out: what only replicas ask for.
 
 mod answer;
-mod cold;
+pub(super) mod cold;
 mod context;
 mod pending;
 mod search;

@@ -1,0 +1,122 @@
+//! AlterShareGroupOffsets (91), version 0: sets the start offsets of an empty share group, which is created if it is
+//! missing (KIP-932). Everything in flight in those partitions is forgotten.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use pillion_wire::ErrorCode;
+use pillion_wire::messages::alter_share_group_offsets::{
+    AlterShareGroupOffsetsResponsePartition as PartitionResult, AlterShareGroupOffsetsResponseTopic as TopicResult,
+};
+use pillion_wire::messages::{AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse};
+use tokio::sync::oneshot;
+use uuid::Uuid;
+
+use super::config_resources::{Refusal, coded};
+use super::waiting;
+use crate::api::dispatch::{Call, Flow};
+use crate::coordinator::groups::coordinator::ShareTopicsChange;
+use crate::coordinator::share::key::ShareKey;
+use crate::coordinator::share::partition::NO_OFFSET;
+use crate::security::{Operation, Resource};
+use crate::state::BrokerState;
+
+/// A topic of the request, with each partition's new start offset or why it is refused.
+struct Planned {
+    name: String,
+    topic_id: Uuid,
+    offsets: Vec<(i32, Result<i64, Refusal>)>,
+}
+
+pub(crate) fn handle(call: Call, request: AlterShareGroupOffsetsRequest) -> Flow {
+    waiting(async move {
+        let altered = alter(&call, request).await;
+        let (error_code, error_message) = coded(altered.as_ref().map(|_| ()).map_err(Clone::clone));
+        let responses = altered.unwrap_or_default();
+        call.answer(&AlterShareGroupOffsetsResponse { throttle_time_ms: 0, error_code, error_message, responses });
+    })
+}
+
+async fn alter(call: &Call, request: AlterShareGroupOffsetsRequest) -> Result<Vec<TopicResult>, Refusal> {
+    call.authorize(Operation::Read, Resource::Group(&request.group_id))?;
+    let (broker, group) = (&call.broker, Arc::<str>::from(request.group_id));
+    let mut named = BTreeMap::<String, BTreeMap<i32, i64>>::new();
+    for topic in request.topics {
+        let offsets = topic.partitions.iter().map(|partition| (partition.partition_index, partition.start_offset));
+        named.entry(topic.topic_name).or_default().extend(offsets);
+    }
+    let planned: Vec<_> = named.into_iter().map(|(name, offsets)| plan(call, name, offsets)).collect();
+    let leader = Arc::clone(broker);
+    let led = tokio::task::spawn_blocking(move || leader.lead_groups().and_then(|()| leader.lead_shares())).await;
+    led.unwrap_or(Err(ErrorCode::NotCoordinator)).map_err(group_refusal)?;
+    let valid = |topic: &Planned| {
+        let partitions: Vec<_> =
+            topic.offsets.iter().filter(|(_, offset)| offset.is_ok()).map(|(index, _)| *index).collect();
+        (!partitions.is_empty()).then(|| (topic.topic_id, topic.name.clone(), partitions))
+    };
+    change_topics(broker, &group, ShareTopicsChange::Add(planned.iter().filter_map(valid).collect())).await?;
+    let check_group = || match broker.groups.share_group(&group) {
+        Ok(Some(status)) if status.is_empty => Ok(()),
+        Ok(Some(_)) => Err((ErrorCode::NonEmptyGroup, "a member has just joined the group")),
+        _ => Err((ErrorCode::GroupIdNotFound, "the group has just been deleted")),
+    };
+    let mut responses = Vec::new();
+    for Planned { name, topic_id, offsets } in planned {
+        let begin = |(partition, offset): (i32, Result<i64, Refusal>)| {
+            let key = ShareKey { group: Arc::clone(&group), topic_id, partition };
+            (
+                partition,
+                offset.map(|offset| broker.shares.start_at(&key, (offset, broker.leader_epoch(), true), check_group)),
+            )
+        };
+        let mut partitions = Vec::new();
+        for (partition_index, pending) in offsets.into_iter().map(begin).collect::<Vec<_>>() {
+            let outcome = async { pending?.outcome().await.map_err(|(code, message)| (code, message.to_owned())) };
+            let (error_code, error_message) = coded(outcome.await);
+            partitions.push(PartitionResult { partition_index, error_code, error_message });
+        }
+        responses.push(TopicResult { topic_name: name, topic_id, partitions });
+    }
+    Ok(responses)
+}
+
+fn plan(call: &Call, name: String, offsets: BTreeMap<i32, i64>) -> Planned {
+    let authorized = call.authorize(Operation::Read, Resource::Topic(&name));
+    let topic = call.broker.topics.by_name(&name).filter(|_| authorized.is_ok());
+    let check = |index, offset| {
+        authorized?;
+        if topic.as_ref().is_none_or(|topic| topic.partition(index).is_none()) {
+            return Err((ErrorCode::UnknownTopicOrPartition, "the topic or the partition does not exist".to_owned()));
+        }
+        if offset < NO_OFFSET {
+            return Err((
+                ErrorCode::InvalidRequest,
+                "the start offset must be at least 0, or -1 to unset it".to_owned(),
+            ));
+        }
+        Ok(offset)
+    };
+    let offsets = offsets.into_iter().map(|(index, offset)| (index, check(index, offset))).collect();
+    Planned { name, topic_id: topic.map(|topic| topic.id).unwrap_or_default(), offsets }
+}
+
+/// Changes the group's own list of the topics that have state, and waits until that is durable.
+pub(super) async fn change_topics(
+    broker: &BrokerState,
+    group: &Arc<str>,
+    change: ShareTopicsChange,
+) -> Result<(), Refusal> {
+    let (sender, receiver) = oneshot::channel();
+    broker.groups.change_share_topics(group, change, Box::new(move |changed| sender.send(changed).unwrap_or_default()));
+    receiver.await.unwrap_or(Err(ErrorCode::NotCoordinator)).map(|_| ()).map_err(group_refusal)
+}
+
+pub(super) fn group_refusal(code: ErrorCode) -> Refusal {
+    let message = match code {
+        ErrorCode::NonEmptyGroup => "the share group has members. Stop its consumers first",
+        ErrorCode::GroupIdNotFound => "no share group has this id",
+        ErrorCode::InvalidGroupId => "the group id is empty or too long",
+        _ => crate::coordinator::share::UNAVAILABLE,
+    };
+    (code, message.to_owned())
+}
