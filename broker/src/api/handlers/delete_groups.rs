@@ -54,7 +54,7 @@ fn delete(
         // Without its part the request has no answer: there is nothing true to say.
         Ok(_) => tracing::error!("DeleteGroups was answered as another request"),
     };
-    let (_broker, hosted, id) = (Arc::clone(broker), Arc::clone(shard), Arc::clone(&group_id));
+    let (broker, hosted, id) = (Arc::clone(broker), Arc::clone(shard), Arc::clone(&group_id));
     let reply = move |outcome| {
         if outcome != Ok(Answer::DeleteShareState) {
             return finish(outcome);
@@ -65,7 +65,7 @@ fn delete(
                 core.share_state_deleted(&group_id, deleted, waiter, actions)
             });
         };
-        done(Ok(()));
+        broker.shares.delete_group(&id, Box::new(done));
     };
     shard.delete_group(&group_id, Box::new(reply));
 }
