@@ -4,6 +4,7 @@ import { broker } from "./broker.js";
 import { connector, connectors } from "./connectors.js";
 import { h, heading, setText } from "./dom.js";
 import { group, groups } from "./groups.js";
+import { login, showUser } from "./login.js";
 import { message, messages } from "./messages.js";
 import { overview } from "./overview.js";
 import { saga, sagas } from "./sagas.js";
@@ -17,10 +18,11 @@ const main = document.getElementById("view");
 const [ready, lost, keys] = ["ready", "lost", "keys"].map((id) => document.getElementById(id));
 
 // What the first answer says of what may be done here.
-export const settings = { allowWrites: false, traceUrl: null, hasTraces: false };
+export const settings = { allowWrites: false, traceUrl: null, hasTraces: false, user: null };
 
 function find([name = "", ...rest], query) {
   const one = rest[0];
+  if (name === "" && settings.user?.isMonitor === false) return ["topics", topics(query, settings)];
   if (name === "") return ["overview", overview()];
   if (name === "topics") return ["topics", topics(query, settings)];
   if (name === "topic" && rest[1] === "consumers") return ["topics", topicConsumers(one, settings)];
@@ -46,7 +48,22 @@ function decode(part) {
   try { return decodeURIComponent(part); } catch { return part; }
 }
 
+// Replaces the view with the login form, once.
+function requireLogin() {
+  if (document.body.classList.contains("anonymous")) return;
+  document.body.classList.add("anonymous");
+  clearTimeout(timer);
+  turn++;
+  const form = login();
+  view = null;
+  document.title = `${form.title} · pillion`;
+  main.replaceChildren(form.element);
+  main.dataset.state = "shown";
+  form.focus();
+}
+
 function route() {
+  if (document.body.classList.contains("anonymous")) return;
   const [path, query = ""] = location.hash.replace(/^#\/?/, "").split("?");
   const parts = path === "" ? [] : path.split("/").map(decode);
   const [name, found] = find(parts, new URLSearchParams(query));
@@ -68,6 +85,7 @@ let truncated = null;
 addEventListener("pillion:truncated", (event) => { truncated = event.detail; });
 
 async function tick() {
+  if (!view) return;
   clearTimeout(timer);
   const [mine, current] = [turn, view];
   truncated = null;
@@ -126,6 +144,7 @@ function press(event) {
 
 addEventListener("hashchange", route);
 addEventListener("pillion:refresh", tick);
+addEventListener("pillion:unauthorized", requireLogin);
 addEventListener("keydown", press);
 document.addEventListener("visibilitychange", () => { if (!document.hidden) tick(); });
 document.getElementById("help").addEventListener("click", () => keys.showModal());
@@ -137,4 +156,7 @@ if (redirected) {
   history.replaceState(null, "", `${location.pathname}#/traces/${encodeURIComponent(redirected)}${span}`);
 }
 
-fetchJson("api/overview").then((seen) => Object.assign(settings, seen.settings, { hasTraces: seen.hasTraces }), () => {}).finally(route);
+fetchJson("api/overview").then((seen) => {
+  Object.assign(settings, seen.settings, { hasTraces: seen.hasTraces, user: seen.user });
+  if (seen.user) showUser(seen.user);
+}, () => {}).finally(route);

@@ -12,7 +12,7 @@ export class Refusal extends Error {
 
 export async function fetchJson(path, parameters = {}, signal = null) {
   const query = new URLSearchParams(Object.entries(parameters).filter(([, value]) => value !== "" && value != null));
-  return answer(await fetch(query.size ? `${path}?${query}` : path, { signal }));
+  return answer(await fetch(query.size ? `${path}?${query}` : path, { signal, headers: { "x-pillion-console": "1" } }));
 }
 
 // The header tells pillion that this page asks, and no other: another could not set it.
@@ -35,6 +35,7 @@ async function answer(response) {
     if (body.truncated) dispatchEvent(new CustomEvent("pillion:truncated", { detail: body.truncated }));
     return body;
   }
+  if (response.status === 401) dispatchEvent(new Event("pillion:unauthorized"));
   let reason = text.trim();
   try { reason = JSON.parse(text).error ?? reason; } catch { /* plain text says it, too */ }
   throw new Refusal(response.status, reason || `The request failed with status ${response.status}.`);

@@ -50,7 +50,7 @@ macro_rules! script {
     };
 }
 
-static ASSETS: [Asset; 22] = [
+static ASSETS: [Asset; 23] = [
     asset!("icon.svg", "image/svg+xml"),
     script!("app.js"),
     script!("broker.js"),
@@ -61,6 +61,7 @@ static ASSETS: [Asset; 22] = [
     script!("dom.js"),
     script!("format.js"),
     script!("groups.js"),
+    script!("login.js"),
     script!("messages.js"),
     script!("offsets.js"),
     script!("overview.js"),
@@ -74,6 +75,11 @@ static ASSETS: [Asset; 22] = [
     script!("traces.js"),
     script!("waterfall.js"),
 ];
+
+/// Whether a path is that of one of the files.
+pub(crate) fn has(path: &str) -> bool {
+    matches!(path, "/" | "/index.html") || ASSETS.iter().any(|asset| asset.path == path)
+}
 
 /// Routes to the files; `/` is the page.
 pub(crate) fn routes() -> Router {

@@ -1,7 +1,8 @@
 //! What stands before every request: who may ask, how many at once, for how long, and what a browser may do with the
 //! answer.
 //!
-//! There is no log-in. So the `Host` header is checked (`hosts.rs`), or any web page could
+//! With a login, a path needs the role that [`required_role`] names. Without one, the `Host` header is the only
+//! protection. It is always checked (`hosts.rs`), or any web page could
 //! have the browser ask under a name of its own (DNS rebinding). What would change something must be allowed, and come
 //! from the console's own page: a foreign one cannot set the header without asking first, and nobody answers that.
 
@@ -17,11 +18,17 @@ use axum::http::header::{
 use axum::http::{Method, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
+use serde_json::json;
 use tokio::sync::Semaphore;
 
-use crate::assets::STYLE_DIGEST;
+use crate::api;
+use crate::assets::{self, STYLE_DIGEST};
 use crate::hosts::AllowedHosts;
+use crate::login::{self, Login};
 use crate::memory::{Cost, FIX, Memory};
+use crate::transport::Peer;
+use crate::viewer::{Role, Viewer};
 use crate::watched::Watched;
 
 /// Requests worked on at once.
@@ -51,11 +58,32 @@ pub(crate) struct Guard {
     places: Arc<Semaphore>,
     memory: Arc<Memory>,
     watched: Watched,
+    login: Option<Arc<Login>>,
+    is_tls_required: bool,
+}
+
+fn is_probe(path: &str) -> bool {
+    matches!(path, "/healthz" | "/readyz")
+}
+
+/// The least role for a path. A path that nobody has listed needs the highest.
+fn required_role(path: &str) -> Role {
+    match path {
+        _ if is_probe(path) || assets::has(path) || login::PATHS.contains(&path) => Role::Anonymous,
+        "/metrics" => Role::Monitor,
+        _ => api::required_role(path).unwrap_or(Role::Administrator),
+    }
 }
 
 impl Guard {
     pub(crate) fn new(hosts: AllowedHosts, allow_writes: bool, memory: Arc<Memory>, watched: Watched) -> Self {
-        Self { hosts: Arc::new(hosts), allow_writes, places: Arc::new(Semaphore::new(AT_ONCE_MAX)), memory, watched }
+        let places = Arc::new(Semaphore::new(AT_ONCE_MAX));
+        Self { hosts: Arc::new(hosts), allow_writes, places, memory, watched, login: None, is_tls_required: false }
+    }
+
+    /// Requires a login, and TLS for everything but health checks.
+    pub(crate) fn requiring(self, login: Option<Arc<Login>>, is_tls_required: bool) -> Self {
+        Self { login, is_tls_required, ..self }
     }
 
     /// Whether a request is let through; else the status and what to do about it.
@@ -63,7 +91,8 @@ impl Guard {
         let text = |name: &HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
         let host = text(&HOST).unwrap_or_default();
         let is_read = method == Method::GET || method == Method::HEAD;
-        let is_administration = !is_read && !matches!(path, "/api/messages" | "/api/dead-letters/replay");
+        let is_login = self.login.is_some() && login::PATHS.contains(&path);
+        let is_administration = !is_read && !is_login && !matches!(path, "/api/messages" | "/api/dead-letters/replay");
         if !self.hosts.allows(host) || is_administration && !self.hosts.allows_administration(host) {
             let refusal = "this host name is not allowed; use localhost, or add the name to ui.allowed.hosts\n";
             return Err((StatusCode::FORBIDDEN, refusal));
@@ -71,7 +100,7 @@ impl Guard {
         if is_read {
             return Ok(());
         }
-        if !self.allow_writes {
+        if !self.allow_writes && !is_login {
             return Err((
                 StatusCode::FORBIDDEN,
                 "the console is read-only; set ui.allow.writes=true to allow changes\n",
@@ -85,6 +114,53 @@ impl Guard {
             ));
         }
         Ok(())
+    }
+
+    /// The view that a request is served from, or its refusal.
+    async fn authorize(&self, path: &str, headers: &HeaderMap, peer: Peer) -> Result<Watched, Response> {
+        if self.is_tls_required && !peer.is_tls && !is_probe(path) {
+            return Err((StatusCode::UPGRADE_REQUIRED, "this console requires TLS; use https://\n").into_response());
+        }
+        let Some(login) = &self.login else { return Ok(self.watched.clone()) };
+        let required = required_role(path);
+        if required == Role::Anonymous {
+            return Ok(self.watched.seen_by(Viewer::Anonymous));
+        }
+        let user = login.authenticate(headers, peer.host).await.map_err(|error| error.response(headers))?;
+        if user.role < required {
+            return Err((StatusCode::FORBIDDEN, Json(json!({ "error": required.refusal() }))).into_response());
+        }
+        Ok(self.watched.seen_by(Viewer::User(Arc::new(user))))
+    }
+
+    /// Checks a request and runs it. Handlers find their view among the request's extensions.
+    async fn serve(&self, peer: Peer, mut request: Request, next: Next) -> Response {
+        let (method, uri) = (request.method().clone(), request.uri().clone());
+        let path = uri.path();
+        if let Err(refusal) = self.check(&method, path, request.headers()) {
+            return refusal.into_response();
+        }
+        let view = match self.authorize(path, request.headers(), peer).await {
+            Ok(view) => view,
+            Err(refusal) => return refusal,
+        };
+        request.extensions_mut().insert(view.clone());
+        // Whoever probes restarts a process that does not answer. Logins have their own limits, and must not take the
+        // places of logged-in users.
+        if is_probe(path) || login::PATHS.contains(&path) {
+            return next.run(request).await;
+        }
+        let Ok(_place) = self.places.try_acquire() else {
+            return (StatusCode::SERVICE_UNAVAILABLE, "too many concurrent requests; try again\n").into_response();
+        };
+        let response = tokio::time::timeout(ANSWER_MAX, self.run(request, next)).await;
+        let response =
+            response.unwrap_or_else(|_| (StatusCode::GATEWAY_TIMEOUT, "the request timed out\n").into_response());
+        if let Some(user) = view.viewer().user().filter(|_| !method.is_safe()) {
+            let status = response.status().as_u16();
+            tracing::info!(user = user.name, host = %user.host, path, status, "a user requested a change in the console");
+        }
+        response
     }
 
     /// The memory that a path needs; `None` for the static files.
@@ -120,19 +196,13 @@ impl Guard {
 }
 
 /// Lets a request through, or answers it.
-pub(crate) async fn guard(State(guard): State<Guard>, request: Request, next: Next) -> Response {
-    let mut response = match guard.check(request.method(), request.uri().path(), request.headers()) {
-        Err(refusal) => refusal.into_response(),
-        // They cost nothing, and whoever probes restarts a process that does not answer.
-        Ok(()) if matches!(request.uri().path(), "/healthz" | "/readyz") => next.run(request).await,
-        Ok(()) => match guard.places.try_acquire() {
-            Err(_) => (StatusCode::SERVICE_UNAVAILABLE, "too many concurrent requests; try again\n").into_response(),
-            Ok(_place) => match tokio::time::timeout(ANSWER_MAX, guard.run(request, next)).await {
-                Ok(response) => response,
-                Err(_) => (StatusCode::GATEWAY_TIMEOUT, "the request timed out\n").into_response(),
-            },
-        },
-    };
+pub(crate) async fn guard(
+    State(guard): State<Guard>,
+    Extension(peer): Extension<Peer>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let mut response = guard.serve(peer, request, next).await;
     let headers = response.headers_mut();
     headers.insert(CONTENT_SECURITY_POLICY, POLICY.clone());
     headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));

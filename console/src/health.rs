@@ -7,15 +7,16 @@
 //! `?allow=paused` combines with any of these and accepts a paused connector (`on.failure=pause`) whose slot exists. A
 //! connector that an operator has paused is ready if its slot exists, or the pause would take the service out of rotation.
 
-use axum::Json;
-use axum::extract::{Query, State};
+use axum::extract::Query;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use axum::{Extension, Json};
 use pillion_broker::Unready;
 use pillion_cdc::{Lsn, SourceMode, State as ConnectorState};
 use pillion_trace_context::redact;
 use serde::{Deserialize, Serialize};
 
+use crate::viewer::Role;
 use crate::watched::{Watched, WatchedConnector};
 
 /// A part that readiness can be asked of.
@@ -64,7 +65,7 @@ pub(crate) async fn alive() -> &'static str {
 }
 
 /// Answers `/readyz`.
-pub(crate) async fn ready(State(watched): State<Watched>, Query(asked): Query<Asked>) -> Response {
+pub(crate) async fn ready(Extension(watched): Extension<Watched>, Query(asked): Query<Asked>) -> Response {
     let readiness = readiness_allowing(&watched, asked.part, asked.allow);
     let status = if readiness.ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     (status, Json(readiness)).into_response()
@@ -85,6 +86,12 @@ fn readiness_allowing(watched: &Watched, part: Option<Part>, allow: Option<Allow
     }
     if part != Some(Part::Broker) {
         reasons.extend(watched.connectors().iter().filter_map(|connector| of_connector(connector, part, allow)));
+    }
+    if !watched.permits(Role::Monitor) {
+        // The error after the colon may name hosts, tables and topics.
+        for Reason { reason, .. } in &mut reasons {
+            reason.truncate(reason.find(": ").unwrap_or(reason.len()));
+        }
     }
     Readiness { ready: reasons.is_empty(), reasons }
 }

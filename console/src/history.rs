@@ -2,7 +2,7 @@
 //!
 //! Invariant: a bounded number of samples, each of a bounded size; one is taken every ten seconds, for less than a scrape.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::ControlFlow;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -130,10 +130,20 @@ impl History {
         }
     }
 
-    /// All samples as a JSON array.
-    pub(crate) fn to_json(&self) -> Vec<u8> {
+    /// All samples as a JSON array, with the groups that `is_shown` accepts.
+    pub(crate) fn to_json(&self, is_shown: impl Fn(&str) -> bool) -> Vec<u8> {
+        let samples = self.samples.lock();
+        let names: BTreeSet<&str> =
+            samples.iter().flat_map(|sample| &sample.group_lag).map(|(name, _)| &**name).collect();
+        let shown: BTreeSet<&str> = names.into_iter().filter(|name| is_shown(name)).collect();
+        let filtered = samples.iter().map(|sample| {
+            let group_lag = sample.group_lag.iter().filter(|(name, _)| shown.contains(&**name)).cloned().collect();
+            Sample { group_lag, connectors: sample.connectors.clone(), ..*sample }
+        });
+        let mut json = Vec::new();
         // Numbers and strings always serialize.
-        serde_json::to_vec(&*self.samples.lock()).unwrap_or_default()
+        let _ = serde_json::Serializer::new(&mut json).collect_seq(filtered);
+        json
     }
 
     fn add(&self, sample: Sample) {

@@ -10,7 +10,8 @@
 //! ```
 //! Invariants: it never holds up what it watches; every answer, list and wait has a bound, and all requests
 //! together stay within the console's share of the memory budget (`memory.rs`); nothing is changed unless
-//! `ui.allow.writes` says so, and then only by a page of its own.
+//! `ui.allow.writes` says so, and then only by a page of its own. With a login, the guard gives each request a
+//! view of `watched` and a client that are restricted to its user, and handlers have no other.
 
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
@@ -22,6 +23,7 @@ mod guard;
 mod health;
 mod history;
 mod hosts;
+mod login;
 mod memory;
 mod metrics;
 mod options;
@@ -29,6 +31,8 @@ mod process;
 mod saga_service;
 mod server;
 mod traces;
+mod transport;
+mod viewer;
 mod watched;
 
 pub use config::{ConsoleConfig, ConsoleConfigError};

@@ -12,10 +12,14 @@ use std::time::Duration;
 use axum::Router;
 use axum::middleware::from_fn_with_state;
 use axum::routing::get;
+use hyper::Request;
+use hyper::body::Incoming;
 use hyper::server::conn::http1;
+use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use pillion_broker::MemoryBudget;
+use pillion_tls::ReloadingServerConfig;
 use pillion_trace_context::redact;
 use thiserror::Error;
 use tokio::net::{TcpListener, TcpStream};
@@ -23,14 +27,16 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::api::Api;
+use crate::api::{self, Clients};
 use crate::config::ConsoleConfig;
 use crate::guard::{ANSWER_MAX, Guard, guard};
 use crate::history::History;
-use crate::hosts::AllowedHosts;
+use crate::login::{self, Login};
 use crate::memory::Memory;
 use crate::options::ConsoleOptions;
 use crate::traces::TraceStore;
+use crate::transport::{self, TLS_BYTES};
+use crate::viewer::Viewer;
 use crate::watched::Watched;
 use crate::{assets, health, metrics};
 
@@ -69,6 +75,8 @@ pub struct Console {
     address: SocketAddr,
     metrics_address: Option<SocketAddr>,
     serves_page: bool,
+    has_login: bool,
+    certificate: Option<Arc<ReloadingServerConfig>>,
     trace_bytes: usize,
     watched: Watched,
     tasks: TaskTracker,
@@ -96,45 +104,109 @@ impl Console {
         let probes = bind(options.metrics_listen.as_deref(), true).await?;
         let page = bind(config.listen.as_deref(), config.is_listen_given).await?;
         let Some(&(_, address)) = page.as_ref().or(probes.as_ref()) else { return Ok(None) };
-        let (metrics_address, serves_page) = (probes.as_ref().map(|(_, address)| *address), page.is_some());
-        let (watched, tasks, stop) = (Watched::default(), TaskTracker::new(), CancellationToken::new());
+        let certificate = options
+            .load_certificate()
+            .map_err(|error| ConsoleError::Listen { bind: address.to_string(), source: io::Error::other(error) })?;
         let memory = Memory::new(options.memory_budget.unwrap_or_else(MemoryBudget::detect));
-        let guarded = |routes: Router, address, allow_writes| {
-            let hosts = options.allowed_hosts.clone().unwrap_or_else(|| AllowedHosts::default_for(address));
-            routes
-                .layer(from_fn_with_state(Guard::new(hosts, allow_writes, Arc::clone(&memory), watched.clone()), guard))
+        let console = Self {
+            address,
+            metrics_address: probes.as_ref().map(|(_, address)| *address),
+            serves_page: page.is_some(),
+            has_login: options.login == Some(true),
+            certificate: certificate.map(Arc::new),
+            trace_bytes: memory.trace_bytes(),
+            watched: Watched::default(),
+            tasks: TaskTracker::new(),
+            stop: CancellationToken::new(),
         };
-        let limits = Limits::within(memory.connection_bytes());
-        if let Some((listener, address)) = page {
-            let history = Arc::new(History::new(memory.history_bytes()));
-            let api = Api::new(&watched, Arc::clone(&history), &shown(config, options, address), &memory);
-            let routes = probe_routes(&watched).merge(api.routes()).merge(assets::routes());
-            let (of, until) = (watched.clone(), stop.clone());
-            tasks.spawn(async move { history.keep(of, until).await });
-            tasks.spawn(accept(
-                listener,
-                guarded(routes, address, config.allow_writes),
-                limits,
-                tasks.clone(),
-                stop.clone(),
-            ));
-            tracing::info!("console on http://{address}");
+        if let Some((listener, _)) = page {
+            console.serve_page(listener, config, options, &memory);
         }
         if let Some((listener, address)) = probes {
-            let limits = Limits { connections: CONNECTIONS_MIN, ..limits };
-            let routes = guarded(probe_routes(&watched), address, false);
-            tasks.spawn(accept(listener, routes, limits, tasks.clone(), stop.clone()));
-            tracing::info!("health and metrics on http://{address}");
+            console.serve_probes(listener, address, options, &memory);
         }
-        Ok(Some(Self {
-            address,
-            metrics_address,
-            serves_page,
-            trace_bytes: memory.trace_bytes(),
-            watched,
-            tasks,
-            stop,
-        }))
+        Ok(Some(console))
+    }
+
+    fn serve_page(
+        &self,
+        listener: TcpListener,
+        config: &ConsoleConfig,
+        options: &ConsoleOptions,
+        memory: &Arc<Memory>,
+    ) {
+        let (tasks, stop) = (&self.tasks, &self.stop);
+        let history = Arc::new(History::new(memory.history_bytes()));
+        let login = self.has_login.then(|| Login::new(&self.watched));
+        let without_user = self.view_without_user(self.has_login);
+        let clients = Clients::new(without_user.clone(), memory);
+        self.warn_if_exposed(config, options);
+        let api = api::routes(&clients, &history, shown(config), memory);
+        let mut routes = probe_routes().merge(api).merge(assets::routes());
+        if let Some(login) = &login {
+            routes = routes.merge(login::routes(Arc::clone(login)));
+            tasks.spawn(clients.close_idle(stop.clone()));
+        }
+        if let Some(certificate) = &self.certificate {
+            self.watched.show_certificate(Arc::clone(certificate));
+            tasks.spawn(transport::follow(Arc::clone(certificate), stop.clone()));
+        }
+        let (of, until) = (self.watched.clone(), stop.clone());
+        tasks.spawn(async move { history.keep(of, until).await });
+        let rules = Guard::new(options.hosts_for(self.address), config.allow_writes, Arc::clone(memory), without_user);
+        let routes = routes.layer(from_fn_with_state(rules.requiring(login, self.certificate.is_some()), guard));
+        let limits = Limits::within(memory.connection_bytes(), self.certificate.is_some());
+        let service = HttpService { router: routes, limits, certificate: self.certificate.clone() };
+        tasks.spawn(accept(listener, service, tasks.clone(), stop.clone()));
+        tracing::info!("console on {}", self.url());
+    }
+
+    fn serve_probes(&self, listener: TcpListener, address: SocketAddr, options: &ConsoleOptions, memory: &Arc<Memory>) {
+        let is_restricted = self.has_login && !options.are_metrics_public;
+        let rules =
+            Guard::new(options.hosts_for(address), false, Arc::clone(memory), self.view_without_user(is_restricted));
+        let router = probe_routes().layer(from_fn_with_state(rules, guard));
+        let limits = Limits { connections: CONNECTIONS_MIN, ..Limits::within(memory.connection_bytes(), false) };
+        let service = HttpService { router, limits, certificate: None };
+        self.tasks.spawn(accept(listener, service, self.tasks.clone(), self.stop.clone()));
+        let omitted = ", without the series of topics and groups (see ui.metrics.public)";
+        tracing::info!("health and metrics on http://{address}{}", if is_restricted { omitted } else { "" });
+    }
+
+    fn view_without_user(&self, is_restricted: bool) -> Watched {
+        self.watched.seen_by(if is_restricted { Viewer::Anonymous } else { Viewer::Unrestricted })
+    }
+
+    fn warn_if_exposed(&self, config: &ConsoleConfig, options: &ConsoleOptions) {
+        let address = self.address;
+        if address.ip().is_loopback() {
+            return;
+        }
+        if !self.has_login {
+            let may = if config.allow_writes { "read, produce and delete" } else { "read" };
+            let unset = ". Set ui.allowed.hosts, or any web page can reach it through a browser (DNS rebinding)";
+            let advice = if options.allowed_hosts.is_none() { unset } else { "" };
+            tracing::warn!(%address, "the console has no authentication: anyone who reaches this address can {may} records{advice}");
+        } else if self.certificate.is_none() {
+            tracing::warn!(%address, "the console receives passwords without encryption; set ui.ssl.certificate.location, or use a TLS proxy");
+        }
+    }
+
+    fn url(&self) -> String {
+        format!("{}://{}", if self.certificate.is_some() { "https" } else { "http" }, self.address)
+    }
+
+    /// The URL of `ui.listen`, without a slash at its end.
+    #[must_use]
+    pub fn page_url(&self) -> Option<String> {
+        self.serves_page.then(|| self.url())
+    }
+
+    /// Loads the certificate again if its files have changed, without waiting for the periodic check.
+    pub async fn reload_certificate(&self) {
+        if let Some(certificate) = &self.certificate {
+            transport::reload(certificate).await;
+        }
     }
 
     /// Where it is bound: the address of `ui.listen`, or of `ui.metrics.listen` if that is the only one.
@@ -163,8 +235,8 @@ impl Console {
 
     /// Shows these traces in the trace view. With a memory budget, the store is limited to half of the console's pool.
     pub fn show_traces(&self, traces: &TraceStore) {
-        if let Some(address) = self.page_address() {
-            traces.attach(address, self.trace_bytes);
+        if let Some(url) = self.page_url() {
+            traces.attach(url, self.has_login, self.trace_bytes);
             self.watched.show_traces(traces.clone());
         }
     }
@@ -201,13 +273,7 @@ async fn bind(address: Option<&str>, is_explicit: bool) -> Result<Option<(TcpLis
 }
 
 /// The settings as browsers may see them. Warns about those that expose too much.
-fn shown(config: &ConsoleConfig, options: &ConsoleOptions, address: SocketAddr) -> ConsoleConfig {
-    if !address.ip().is_loopback() {
-        let may = if config.allow_writes { "read, produce and delete" } else { "read" };
-        let unset = ". Set ui.allowed.hosts, or any web page can reach it through a browser (DNS rebinding)";
-        let advice = if options.allowed_hosts.is_none() { unset } else { "" };
-        tracing::warn!(%address, "the console has no authentication: anyone who reaches this address can {may} records{advice}");
-    }
+fn shown(config: &ConsoleConfig) -> ConsoleConfig {
     let trace_url = config.trace_url.as_deref().map(redact::link);
     if trace_url != config.trace_url {
         tracing::warn!("ui.trace.url contains credentials, which the console omits from its links; remove them");
@@ -215,12 +281,11 @@ fn shown(config: &ConsoleConfig, options: &ConsoleOptions, address: SocketAddr) 
     ConsoleConfig { trace_url, ..config.clone() }
 }
 
-fn probe_routes(watched: &Watched) -> Router {
+fn probe_routes() -> Router {
     Router::new()
         .route("/healthz", get(health::alive))
         .route("/readyz", get(health::ready))
         .route("/metrics", get(metrics::serve))
-        .with_state(watched.clone())
 }
 
 /// The limits of a listener.
@@ -231,26 +296,30 @@ struct Limits {
 }
 
 impl Limits {
-    fn within(bytes: Option<usize>) -> Self {
-        let connections = (bytes.unwrap_or(usize::MAX) / BUFFER_BYTES).clamp(CONNECTIONS_MIN, CONNECTIONS_MAX);
+    fn within(bytes: Option<usize>, has_tls: bool) -> Self {
+        let connection_bytes = BUFFER_BYTES + if has_tls { TLS_BYTES } else { 0 };
+        let connections = (bytes.unwrap_or(usize::MAX) / connection_bytes).clamp(CONNECTIONS_MIN, CONNECTIONS_MAX);
         Self { connections, has_budget: bytes.is_some() }
     }
+}
+
+/// What a listener serves, and how.
+#[derive(Clone)]
+struct HttpService {
+    router: Router,
+    limits: Limits,
+    certificate: Option<Arc<ReloadingServerConfig>>,
 }
 
 /// Serves `router` by HTTP/1.1 until `stop`, with a bound on connections and on how long a silent one is kept. Their tasks
 /// are among `connections`.
 pub async fn serve_routes(listener: TcpListener, router: Router, connections: TaskTracker, stop: CancellationToken) {
-    accept(listener, router, Limits::within(None), connections, stop).await;
+    accept(listener, HttpService { router, limits: Limits::within(None, false), certificate: None }, connections, stop)
+        .await;
 }
 
-async fn accept(
-    listener: TcpListener,
-    router: Router,
-    limits: Limits,
-    connections: TaskTracker,
-    stop: CancellationToken,
-) {
-    let places = Arc::new(Semaphore::new(limits.connections));
+async fn accept(listener: TcpListener, service: HttpService, connections: TaskTracker, stop: CancellationToken) {
+    let places = Arc::new(Semaphore::new(service.limits.connections));
     let mut open: VecDeque<CancellationToken> = VecDeque::new();
     loop {
         open.retain(|close| !close.is_cancelled());
@@ -267,10 +336,10 @@ async fn accept(
         };
         match accepted {
             Ok((stream, _)) => {
-                let (router, close) = (router.clone(), stop.child_token());
+                let (service, close) = (service.clone(), stop.child_token());
                 open.push_back(close.clone());
                 connections.spawn(async move {
-                    serve(stream, router, limits, close.clone()).await;
+                    serve(stream, service, close.clone()).await;
                     close.cancel();
                     drop(place);
                 });
@@ -283,13 +352,23 @@ async fn accept(
     }
 }
 
-async fn serve(stream: TcpStream, router: Router, limits: Limits, stop: CancellationToken) {
+async fn serve(stream: TcpStream, HttpService { router, limits, certificate }: HttpService, stop: CancellationToken) {
+    let (stream, peer) = match stop.run_until_cancelled(transport::open(stream, certificate.as_deref())).await {
+        Some(Ok(opened)) => opened,
+        Some(Err(error)) => return tracing::debug!(%error, "a connection to the console could not be established"),
+        None => return,
+    };
+    let router = TowerToHyperService::new(router);
+    let service = service_fn(move |mut request: Request<Incoming>| {
+        request.extensions_mut().insert(peer);
+        router.call(request)
+    });
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
     if limits.has_budget {
         http.max_buf_size(BUFFER_BYTES);
     }
-    let connection = http.serve_connection(TokioIo::new(stream), TowerToHyperService::new(router));
+    let connection = http.serve_connection(TokioIo::new(stream), service);
     tokio::pin!(connection);
     let ended = tokio::select! {
         ended = &mut connection => ended,

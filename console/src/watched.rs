@@ -3,14 +3,17 @@
 //! Parts come one after another while pillion starts, and the console answers all the while: what is to come and is not
 //! there yet is a reason not to be ready.
 
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
-use pillion_broker::BrokerObserver;
+use pillion_broker::{BrokerObserver, InternalAccess};
 use pillion_cdc::{ConnectorConfig, Status};
-use pillion_client::SecurityConfig;
+use pillion_client::{SaslMechanism, SecurityConfig};
+use pillion_tls::ReloadingServerConfig;
 
 use crate::traces::TraceStore;
+use crate::viewer::{Role, Viewer};
 
 /// A connector.
 #[derive(Debug, Clone)]
@@ -36,6 +39,7 @@ pub struct Cluster {
 #[derive(Clone, Default)]
 pub struct Watched {
     parts: Arc<RwLock<Parts>>,
+    viewer: Viewer,
 }
 
 #[derive(Default)]
@@ -43,10 +47,13 @@ struct Parts {
     is_broker_coming: bool,
     is_stopping: bool,
     broker: Option<BrokerObserver>,
+    internal_access: Option<InternalAccess>,
     connectors: Vec<WatchedConnector>,
     cluster: Option<Cluster>,
     sagas_url: Option<String>,
     traces: Option<TraceStore>,
+    /// The console's own certificate.
+    certificate: Option<Arc<ReloadingServerConfig>>,
 }
 
 impl Watched {
@@ -60,6 +67,11 @@ impl Watched {
         let mut parts = self.parts.write();
         parts.is_broker_coming = true;
         parts.broker = Some(broker);
+    }
+
+    /// Lets users log in through the internal listener of the broker in this process.
+    pub fn log_in_through(&self, access: InternalAccess) {
+        self.parts.write().internal_access = Some(access);
     }
 
     /// A connector is running.
@@ -83,12 +95,48 @@ impl Watched {
         self.parts.write().is_stopping = true;
     }
 
+    /// The same parts, with the broker and the cluster restricted to a viewer.
+    pub(crate) fn seen_by(&self, viewer: Viewer) -> Self {
+        Self { parts: Arc::clone(&self.parts), viewer }
+    }
+
+    pub(crate) fn viewer(&self) -> &Viewer {
+        &self.viewer
+    }
+
+    /// Whether the viewer has at least this role.
+    pub(crate) fn permits(&self, role: Role) -> bool {
+        self.viewer.role() >= role
+    }
+
+    /// The way to connect to the cluster with a user's password. `None` if the cluster has not started, or would not
+    /// check the password.
+    pub(crate) fn cluster_as(&self, username: &str, password: &str, host: IpAddr) -> Option<Cluster> {
+        let parts = self.parts.read();
+        let Cluster { bootstrap_servers, security } = parts.cluster.as_ref()?;
+        let security = if parts.is_broker_coming {
+            let password = parts.internal_access.as_ref()?.password_for(host, password);
+            security.with_credentials(SaslMechanism::Plain, username, &password)
+        } else {
+            security.with_credentials(security.mechanism()?, username, password)
+        };
+        Some(Cluster { bootstrap_servers: bootstrap_servers.clone(), security })
+    }
+
     pub(crate) fn show_traces(&self, traces: TraceStore) {
         self.parts.write().traces = Some(traces);
     }
 
     pub(crate) fn traces(&self) -> Option<TraceStore> {
         self.parts.read().traces.clone()
+    }
+
+    pub(crate) fn show_certificate(&self, certificate: Arc<ReloadingServerConfig>) {
+        self.parts.write().certificate = Some(certificate);
+    }
+
+    pub(crate) fn certificate(&self) -> Option<Arc<ReloadingServerConfig>> {
+        self.parts.read().certificate.clone()
     }
 
     pub(crate) fn is_stopping(&self) -> bool {
@@ -101,7 +149,12 @@ impl Watched {
     }
 
     pub(crate) fn broker(&self) -> Option<BrokerObserver> {
-        self.parts.read().broker.clone()
+        let broker = self.parts.read().broker.clone()?;
+        Some(match &self.viewer {
+            Viewer::Unrestricted => broker,
+            Viewer::Anonymous => broker.without_names(),
+            Viewer::User(user) => broker.for_user(&user.name, user.host),
+        })
     }
 
     pub(crate) fn connectors(&self) -> Vec<WatchedConnector> {
@@ -109,7 +162,12 @@ impl Watched {
     }
 
     pub(crate) fn cluster(&self) -> Option<Cluster> {
-        self.parts.read().cluster.clone()
+        let cluster = self.parts.read().cluster.clone()?;
+        match &self.viewer {
+            Viewer::Unrestricted => Some(cluster),
+            Viewer::Anonymous => None,
+            Viewer::User(user) => Some(Cluster { security: user.security.clone(), ..cluster }),
+        }
     }
 
     pub(crate) fn sagas_url(&self) -> Option<String> {

@@ -20,7 +20,9 @@ pub struct TlsError {
 }
 
 impl TlsError {
-    pub(crate) fn invalid(setting: &str, reason: impl Into<String>) -> Self {
+    /// An error about a setting, with its cause and fix in `reason`.
+    #[must_use]
+    pub fn invalid(setting: &str, reason: impl Into<String>) -> Self {
         Self { setting: setting.to_owned(), path: None, kind: ErrorKind::Invalid(reason.into()) }
     }
 }

@@ -14,6 +14,7 @@ use super::{Api, overview};
 use crate::history::TOTALS;
 use crate::memory::Reservation;
 use crate::process;
+use crate::viewer::Role;
 
 /// Answers `/api/broker`.
 pub(super) async fn describe(
@@ -32,6 +33,8 @@ pub(super) async fn describe(
     let watched = api.watched.clone();
     let counted = memory.run_blocking(move || watched.broker().and_then(|broker| broker.snapshot(TOTALS))).await?;
     let broker = |broker: &BrokerDescription| json!({ "id": broker.id, "host": broker.host, "port": broker.port, "rack": broker.rack });
+    // Log lines name the topics, groups and users of everybody.
+    let warnings = if api.watched.permits(Role::Administrator) { recent_warnings() } else { Vec::new() };
     let members = json!({
         "clusterId": cluster.cluster_id,
         "controller": cluster.controller,
@@ -39,7 +42,7 @@ pub(super) async fn describe(
         "configsOf": first,
         "process": process::look().as_ref().map(overview::process_json),
         "counted": counted.as_ref().map(|seen| overview::broker_json(seen, &[])),
-        "warnings": recent_warnings().iter().map(warning).collect::<Vec<_>>(),
+        "warnings": warnings.iter().map(warning).collect::<Vec<_>>(),
     });
     Ok(respond(members, [("configs", Rows::new(memory.bytes() / 4).filled(configs.iter().map(config)))]))
 }

@@ -1,4 +1,4 @@
-//! The one client of the page, connected when it is first needed.
+//! A client of the cluster, connected when it is first needed.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -24,15 +24,25 @@ pub(super) struct ClusterClient {
     client: Mutex<Option<Client>>,
     /// The largest response that the client keeps.
     response_bytes_max: usize,
+    /// The most metadata that the client caches.
+    tracked_bytes_max: usize,
     /// The topics that the client refreshes, with their size in a Metadata response.
     tracked: parking_lot::Mutex<HashMap<String, usize>>,
 }
 
 impl ClusterClient {
-    /// `request_bytes` is the memory of a request that receives a large response.
-    pub(super) fn new(watched: Watched, request_bytes: usize) -> Self {
+    /// `request_bytes` is the memory of a request that receives a large response. The memory for cached metadata is
+    /// divided among `clients`.
+    pub(super) fn new(watched: Watched, request_bytes: usize, clients: usize) -> Self {
         let response_bytes_max = request_bytes / DECODED_RATIO;
-        Self { watched, client: Mutex::default(), response_bytes_max, tracked: parking_lot::Mutex::default() }
+        let tracked_bytes_max = (response_bytes_max / 4).min(1 << 20) / clients;
+        Self {
+            watched,
+            client: Mutex::default(),
+            response_bytes_max,
+            tracked_bytes_max,
+            tracked: parking_lot::Mutex::default(),
+        }
     }
 
     /// The client, for reading a topic or its offsets. A client caches and refreshes the metadata of every topic that it
@@ -59,8 +69,7 @@ impl ClusterClient {
             let mut tracked = self.tracked.lock();
             let bytes = TOPIC_BYTES + topic.len() + partitions * PARTITION_BYTES;
             tracked.remove(topic);
-            let bytes_max = (self.response_bytes_max / 4).min(1 << 20);
-            if !tracked.is_empty() && tracked.values().sum::<usize>() + bytes > bytes_max {
+            if !tracked.is_empty() && tracked.values().sum::<usize>() + bytes > self.tracked_bytes_max {
                 (*kept, *tracked) = (None, HashMap::new());
             }
             tracked.insert(topic.to_owned(), bytes);

@@ -44,6 +44,18 @@ impl ApiError {
         Self::new(StatusCode::INSUFFICIENT_STORAGE, reason)
     }
 
+    /// The cluster failed a request with `code`. A denial by its ACLs is the caller's error.
+    pub(super) fn of_cluster(code: Option<ErrorCode>, error: &dyn std::error::Error) -> Self {
+        let resource = match code {
+            Some(ErrorCode::TopicAuthorizationFailed) => "topic",
+            Some(ErrorCode::GroupAuthorizationFailed) => "group",
+            Some(ErrorCode::ClusterAuthorizationFailed) => "cluster",
+            _ => return Self::upstream(error),
+        };
+        let reason = format!("the ACLs of the {resource} do not allow this; ask an administrator for the permission");
+        Self::new(StatusCode::FORBIDDEN, reason)
+    }
+
     /// Somebody else failed.
     pub(super) fn upstream(error: &dyn std::error::Error) -> Self {
         Self::new(StatusCode::BAD_GATEWAY, with_causes(error))
@@ -63,7 +75,7 @@ impl From<AdminError> for ApiError {
         match error.error_code() {
             Some(ErrorCode::UnknownTopicOrPartition) => Self::missing("the topic does not exist"),
             Some(ErrorCode::GroupIdNotFound) => Self::missing("the consumer group does not exist"),
-            _ => Self::upstream(&error),
+            code => Self::of_cluster(code, &error),
         }
     }
 }
@@ -74,7 +86,7 @@ impl From<ClientError> for ApiError {
             ClientError::UnknownTopic { .. } => Self::missing("the topic does not exist"),
             ClientError::UnknownPartition { .. } => Self::missing("the partition does not exist"),
             other if is_response_too_large(&other) => Self::too_large("the cluster's response"),
-            other => Self::upstream(&other),
+            other => Self::of_cluster(other.error_code(), &other),
         }
     }
 }

@@ -5,6 +5,7 @@
 //! rates of them.
 
 mod broker;
+mod clients;
 mod cluster;
 mod connectors;
 mod dead_letters;
@@ -28,15 +29,18 @@ use std::sync::Arc;
 
 use axum::extract::rejection::JsonRejection;
 use axum::extract::{DefaultBodyLimit, FromRequest, Request};
+use axum::handler::Handler;
 use axum::http::StatusCode;
-use axum::routing::{get, post};
-use axum::{Json, Router};
+use axum::routing::{MethodRouter, any, get, post};
+use axum::{Extension, Json, Router};
 use serde::de::DeserializeOwned;
 
 use crate::config::ConsoleConfig;
 use crate::history::History;
 use crate::memory::{Cost, FIX, Memory};
+use crate::viewer::Role;
 use crate::watched::Watched;
+pub(crate) use clients::Clients;
 use cluster::ClusterClient;
 use error::ApiError;
 
@@ -45,9 +49,59 @@ const BODY_BYTES_MAX: usize = 2 << 20;
 /// The largest body of a request that holds only names and settings.
 const COMMAND_BYTES_MAX: usize = 16 << 10;
 
-/// What every request reaches.
+/// A path, the least role for it when there is a login, and its handlers. `Role::User` is enough only where the
+/// response comes from the user's client or the user's view of the broker, which apply the ACLs.
+type Route = (&'static str, Role, fn() -> MethodRouter<Api>);
+
+const ROUTES: &[Route] = &[
+    ("/api/overview", Role::User, || get(overview::overview)),
+    ("/api/history", Role::Monitor, || get(overview::history)),
+    ("/api/topics", Role::User, || get(topics::list)),
+    ("/api/topic", Role::User, || get(topics::describe)),
+    ("/api/topic/groups", Role::User, || get(groups::of_topic)),
+    ("/api/topic/create", Role::User, || post(topic_admin::create)),
+    ("/api/topic/configure", Role::User, || post(topic_admin::configure)),
+    ("/api/topic/delete", Role::User, || post(topic_admin::delete)),
+    ("/api/messages", Role::User, || get(messages::browse).post(produce::produce)),
+    ("/api/message", Role::User, || get(messages::one)),
+    ("/api/groups", Role::User, || get(groups::list)),
+    ("/api/group", Role::User, || get(groups::describe)),
+    ("/api/group/reset-offsets", Role::User, || post(reset_offsets::reset)),
+    ("/api/connectors", Role::Monitor, || get(connectors::list)),
+    ("/api/connector", Role::Monitor, || get(connectors::describe)),
+    ("/api/connector/pause", Role::Administrator, || post(connectors::pause)),
+    ("/api/connector/resume", Role::Administrator, || post(connectors::resume)),
+    ("/api/dead-letters/replay", Role::Administrator, || post(dead_letters::replay)),
+    ("/api/sagas", Role::Administrator, || get(sagas::list)),
+    ("/api/saga", Role::Administrator, || get(sagas::describe)),
+    ("/api/traces", Role::Administrator, || get(traces::list)),
+    ("/api/trace", Role::Administrator, || get(traces::describe)),
+    ("/api/broker", Role::Monitor, || get(broker::describe)),
+];
+
+/// The least role for a path of the API.
+pub(crate) fn required_role(path: &str) -> Option<Role> {
+    ROUTES.iter().find(|(known, ..)| *known == path).map(|(_, role, _)| *role)
+}
+
+/// The API's routes. Each request gets an [`Api`] for the view that the guard gave it.
+pub(crate) fn routes(clients: &Arc<Clients>, history: &Arc<History>, config: ConsoleConfig, memory: &Memory) -> Router {
+    // A produced record is in memory as a body, parsed, in its batch and in its request.
+    let body_bytes_max = (memory.bytes_for(Cost::Search) / 4).min(BODY_BYTES_MAX);
+    let config = Arc::new(config);
+    let router = ROUTES.iter().fold(Router::new(), |router, &(path, _, handlers)| {
+        let (clients, history, config) = (Arc::clone(clients), Arc::clone(history), Arc::clone(&config));
+        let serve = move |Extension(watched): Extension<Watched>, request: Request| {
+            handlers().call(request, Api { cluster: clients.of(&watched), watched, history, config, body_bytes_max })
+        };
+        router.route(path, any(serve))
+    });
+    router.layer(DefaultBodyLimit::max(body_bytes_max))
+}
+
+/// What one request reaches. `watched` and `cluster` are restricted to its user.
 #[derive(Clone)]
-pub(crate) struct Api {
+struct Api {
     watched: Watched,
     cluster: Arc<ClusterClient>,
     history: Arc<History>,
@@ -56,14 +110,6 @@ pub(crate) struct Api {
 }
 
 impl Api {
-    pub(crate) fn new(watched: &Watched, history: Arc<History>, config: &ConsoleConfig, memory: &Memory) -> Self {
-        let search_bytes = memory.bytes_for(Cost::Search);
-        let cluster = Arc::new(ClusterClient::new(watched.clone(), search_bytes));
-        // A produced record is in memory as a body, parsed, in its batch and in its request.
-        let body_bytes_max = (search_bytes / 4).min(BODY_BYTES_MAX);
-        Self { watched: watched.clone(), cluster, history, config: Arc::new(config.clone()), body_bytes_max }
-    }
-
     /// The error for a request body that cannot be used.
     fn rejected(&self, rejection: &JsonRejection) -> ApiError {
         if rejection.status() != StatusCode::PAYLOAD_TOO_LARGE {
@@ -73,36 +119,6 @@ impl Api {
         let reason = format!("the request body exceeds {} bytes; use the command line{fix}", self.body_bytes_max);
         tracing::warn!("refused a console request: {reason}");
         ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, reason)
-    }
-
-    /// Its routes.
-    pub(crate) fn routes(self) -> Router {
-        Router::new()
-            .route("/api/overview", get(overview::overview))
-            .route("/api/history", get(overview::history))
-            .route("/api/topics", get(topics::list))
-            .route("/api/topic", get(topics::describe))
-            .route("/api/topic/groups", get(groups::of_topic))
-            .route("/api/topic/create", post(topic_admin::create))
-            .route("/api/topic/configure", post(topic_admin::configure))
-            .route("/api/topic/delete", post(topic_admin::delete))
-            .route("/api/messages", get(messages::browse).post(produce::produce))
-            .route("/api/message", get(messages::one))
-            .route("/api/groups", get(groups::list))
-            .route("/api/group", get(groups::describe))
-            .route("/api/group/reset-offsets", post(reset_offsets::reset))
-            .route("/api/connectors", get(connectors::list))
-            .route("/api/connector", get(connectors::describe))
-            .route("/api/connector/pause", post(connectors::pause))
-            .route("/api/connector/resume", post(connectors::resume))
-            .route("/api/dead-letters/replay", post(dead_letters::replay))
-            .route("/api/sagas", get(sagas::list))
-            .route("/api/saga", get(sagas::describe))
-            .route("/api/traces", get(traces::list))
-            .route("/api/trace", get(traces::describe))
-            .route("/api/broker", get(broker::describe))
-            .layer(DefaultBodyLimit::max(self.body_bytes_max))
-            .with_state(self)
     }
 }
 

@@ -14,6 +14,7 @@ use crate::health;
 use crate::history::{GroupLag, TOTALS, first_groups, now_ms, produced_records};
 use crate::memory::Reservation;
 use crate::process::{self, Process};
+use crate::viewer::Role;
 
 /// Groups shown, the first by name.
 const GROUPS_MAX: usize = 20;
@@ -25,31 +26,38 @@ pub(super) async fn overview(
 ) -> Result<Json<Value>, ApiError> {
     // A name is in memory twice, and a third time escaped.
     let (watched, group_bytes) = (api.watched.clone(), memory.bytes() / 16);
+    let is_monitor = watched.permits(Role::Monitor);
     let looked = memory.run_blocking(move || {
-        let broker = watched.broker().and_then(|broker| {
+        let broker = watched.broker().filter(|_| is_monitor).and_then(|broker| {
             let mut seen = broker_json(&broker.snapshot(TOTALS)?, &first_groups(&broker, GROUPS_MAX, group_bytes));
             seen["producedRecords"] = produced_records(&broker).into();
             Some(seen)
         });
-        (broker, process::look(), watched)
+        (broker, process::look().filter(|_| is_monitor), watched)
     });
     let (broker, process, watched) = looked.await?;
     let readiness = health::readiness(&watched, None);
+    let connectors = if is_monitor { watched.connectors() } else { Vec::new() };
+    let user = watched.viewer().user().map(|user| {
+        json!({ "name": user.name, "isMonitor": is_monitor, "isAdministrator": watched.permits(Role::Administrator) })
+    });
     Ok(Json(json!({
+        "user": user,
         "version": env!("CARGO_PKG_VERSION"),
         "nowMs": now_ms(),
         "readiness": readiness,
         "settings": { "allowWrites": api.config.allow_writes, "traceUrl": api.config.trace_url },
-        "hasTraces": watched.traces().is_some(),
+        "hasTraces": watched.traces().is_some() && watched.permits(Role::Administrator),
         "process": process.as_ref().map(process_json),
         "broker": broker,
-        "connectors": watched.connectors().iter().map(connectors::summary).collect::<Vec<_>>(),
+        "connectors": connectors.iter().map(connectors::summary).collect::<Vec<_>>(),
     })))
 }
 
 /// Answers `/api/history`.
 pub(super) async fn history(State(api): State<Api>) -> Response {
-    json_response(api.history.to_json())
+    let broker = api.watched.broker();
+    json_response(api.history.to_json(|group| broker.as_ref().is_some_and(|broker| broker.may_describe_group(group))))
 }
 
 /// This process's numbers.

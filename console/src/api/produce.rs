@@ -94,8 +94,8 @@ pub(super) async fn produce(
         timestamp_ms: None,
     };
     let producer = client.producer(ProducerConfig { delivery_timeout: DELIVERY_TIMEOUT, ..ProducerConfig::default() });
-    let handle = producer.send(record).await.map_err(|error| ApiError::upstream(&error))?;
-    let delivered = handle.await.map_err(|error| ApiError::upstream(&error))?;
+    let handle = producer.send(record).await.map_err(|error| ApiError::of_cluster(error.error_code(), &error))?;
+    let delivered = handle.await.map_err(|error| ApiError::of_cluster(error.error_code(), &error))?;
     Ok(Json(json!({ "topic": *delivered.topic, "partition": delivered.partition, "offset": delivered.offset })))
 }
 

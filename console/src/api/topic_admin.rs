@@ -105,6 +105,10 @@ fn rejected(error: AdminError) -> ApiError {
         AdminError::Refused { code: ErrorCode::TopicAlreadyExists, .. } => {
             ApiError::new(StatusCode::CONFLICT, "a topic with this name already exists")
         }
+        AdminError::Refused {
+            code: ErrorCode::TopicAuthorizationFailed | ErrorCode::ClusterAuthorizationFailed,
+            ..
+        } => error.into(),
         AdminError::Refused { code, message: Some(message), .. }
             if *code != ErrorCode::UnknownTopicOrPartition && !code.is_retriable() =>
         {

@@ -75,3 +75,10 @@ fn an_unlisted_name_cannot_administer_a_console_that_listens_on_all_addresses() 
         assert_eq!(check(&guard, Method::POST, &[("host", host), ("x-pillion-console", "1")]), status, "{host}");
     }
 }
+
+#[test]
+fn a_path_that_nobody_listed_needs_an_administrator() {
+    for path in ["/api/new", "/api/topics/", "//api/traces", "/debug", "/api/login/"] {
+        assert_eq!(required_role(path), Role::Administrator, "{path}");
+    }
+}

@@ -12,7 +12,6 @@ mod topics;
 use std::ops::ControlFlow;
 
 use axum::Extension;
-use axum::extract::State;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
@@ -36,7 +35,10 @@ const SERIES_BYTES: usize = 72;
 const TOPIC_SERIES: usize = 7;
 
 /// Answers `/metrics`.
-pub(crate) async fn serve(State(watched): State<Watched>, Extension(memory): Extension<Reservation>) -> Response {
+pub(crate) async fn serve(
+    Extension(watched): Extension<Watched>,
+    Extension(memory): Extension<Reservation>,
+) -> Response {
     let bytes = memory.bytes().saturating_sub(TOTALS_BYTES);
     // Ten thousand partitions are ten thousand locks: not on a thread that serves connections.
     match memory.run_blocking(move || scrape(&watched, bytes)).await {

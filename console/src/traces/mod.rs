@@ -30,7 +30,13 @@ pub struct TraceStore {
 struct Shared {
     store: Mutex<Store>,
     receiver: SocketAddr,
-    console: OnceLock<SocketAddr>,
+    console: OnceLock<AttachedConsole>,
+}
+
+/// The console that shows the traces.
+struct AttachedConsole {
+    url: String,
+    has_login: bool,
 }
 
 impl TraceStore {
@@ -53,8 +59,8 @@ impl TraceStore {
     }
 
     /// Records the console that shows the traces, and lowers the store's size limit to `bytes_max`.
-    pub(crate) fn attach(&self, console: SocketAddr, bytes_max: usize) {
-        self.shared.console.get_or_init(|| console);
+    pub(crate) fn attach(&self, url: String, has_login: bool, bytes_max: usize) {
+        self.shared.console.get_or_init(|| AttachedConsole { url, has_login });
         self.shared.store.lock().limit_to(bytes_max);
     }
 }

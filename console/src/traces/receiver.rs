@@ -22,11 +22,12 @@ const RESPONSE_BYTES_MAX: usize = 8 << 20;
 pub(super) fn router(traces: TraceStore) -> Router {
     let to_list = get(async |State(traces): State<TraceStore>| redirect(&traces, "#/traces"));
     Router::new()
+        .route("/api/traces", get(list))
+        .route("/api/traces/{id}", get(one))
+        .route_layer(middleware::from_fn_with_state(traces.clone(), unless_login))
         .route("/", to_list.clone())
         .route("/traces", to_list)
         .route("/traces/{id}", get(to_trace))
-        .route("/api/traces", get(list))
-        .route("/api/traces/{id}", get(one))
         .route("/v1/traces", post(receive))
         // OTEL_EXPORTER_OTLP_ENDPOINT applies to all signals, and an SDK logs every export that fails.
         .route("/v1/metrics", post(async |_discarded: Bytes| accepted()))
@@ -46,8 +47,18 @@ async fn to_trace(State(traces): State<TraceStore>, Path(id): Path<String>) -> R
 
 fn redirect(traces: &TraceStore, target: &str) -> Response {
     match traces.shared.console.get() {
-        Some(console) => Redirect::temporary(&format!("http://{console}/{target}")).into_response(),
+        Some(console) => Redirect::temporary(&format!("{}/{target}", console.url)).into_response(),
         None => (StatusCode::SERVICE_UNAVAILABLE, "the web console is not running\n").into_response(),
+    }
+}
+
+/// The receiver has no login, so it must not serve the traces of a console that has one.
+async fn unless_login(State(traces): State<TraceStore>, request: Request, next: Next) -> Response {
+    match traces.shared.console.get().filter(|console| console.has_login) {
+        Some(console) => {
+            (StatusCode::FORBIDDEN, format!("traces require a login; use {}/api/traces\n", console.url)).into_response()
+        }
+        None => next.run(request).await,
     }
 }
 

@@ -1,0 +1,37 @@
+// The login form, and the logged-in user in the navigation.
+
+import { field } from "./dialog.js";
+import { h, setText } from "./dom.js";
+import { post } from "./server.js";
+
+// The page is loaded again after a login or a logout, so that no view keeps the previous user's data.
+export function login() {
+  const username = h("input", { name: "username", autocomplete: "username", autocapitalize: "none", required: true });
+  const password = h("input", { name: "password", type: "password", autocomplete: "current-password", required: true });
+  const [status, confirm] = [h("p", { class: "bad", role: "alert" }), h("button", { class: "main" }, "Log in")];
+  async function onsubmit(event) {
+    event.preventDefault();
+    confirm.disabled = true;
+    try {
+      await post("api/login", { username: username.value, password: password.value });
+      location.reload();
+    } catch (error) {
+      setText(status, error.message);
+      confirm.disabled = false;
+      password.select();
+    }
+  }
+  const element = h("form", { class: "card login", method: "post", onsubmit },
+    h("h1", {}, "Log in"), h("p", { class: "soft" }, "Use a SCRAM or PLAIN user of the broker."),
+    field("User name", username), field("Password", password), status, confirm);
+  return { title: "Log in", element, focus: () => username.focus() };
+}
+
+// Shows the user's name, and hides the views that the user may not open.
+export function showUser({ name, isMonitor, isAdministrator }) {
+  const logOut = () => post("api/logout", {}).finally(() => location.reload());
+  document.querySelector("nav").after(h("div", { class: "user" },
+    h("span", { title: name }, name), h("button", { type: "button", class: "quiet", onclick: logOut }, "Log out")));
+  const permitted = { overview: isMonitor, connectors: isMonitor, broker: isMonitor, traces: isAdministrator, sagas: isAdministrator };
+  for (const anchor of document.querySelectorAll("nav a")) anchor.hidden = permitted[anchor.dataset.view] === false;
+}

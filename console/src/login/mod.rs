@@ -1,0 +1,132 @@
+//! The login: a session cookie for browsers, Basic authentication for scripts.
+//!
+//! The console has no users of its own. It checks a password by connecting to the cluster with it, and does so again
+//! every minute, so a changed password or a deleted user ends the sessions.
+
+mod credentials;
+mod routes;
+mod sessions;
+mod throttle;
+mod verifier;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Json;
+use axum::http::header::{RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::http::{HeaderMap, HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
+use parking_lot::Mutex;
+use serde_json::json;
+use tokio::time::Instant;
+
+use crate::guard::WRITE_HEADER;
+use crate::viewer::User;
+use crate::watched::Watched;
+use credentials::Credentials;
+pub(crate) use routes::{PATHS, routes};
+use sessions::Sessions;
+use throttle::Throttle;
+use verifier::Verifier;
+
+/// The time after which every failed login is answered, so that the time reveals nothing about the user.
+const FAILURE_DELAY: Duration = Duration::from_millis(500);
+
+/// The reason why a request is not authenticated.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum LoginError {
+    /// It has no credentials, or its session has ended.
+    Required,
+    /// The cluster rejected the name and password.
+    Rejected,
+    /// Its address has failed too often.
+    Throttled,
+    /// The password cannot be checked. The cause is logged, because the caller is unknown.
+    Unavailable,
+}
+
+impl LoginError {
+    /// The response to a request with these headers.
+    pub(crate) fn response(&self, request: &HeaderMap) -> Response {
+        let (status, message) = match self {
+            Self::Required => {
+                (StatusCode::UNAUTHORIZED, "log in with a user of the broker, or use Basic authentication")
+            }
+            Self::Rejected => (StatusCode::UNAUTHORIZED, "the user name or the password is wrong"),
+            Self::Throttled => {
+                (StatusCode::TOO_MANY_REQUESTS, "too many failed logins from this address; try again in a few seconds")
+            }
+            Self::Unavailable => (
+                StatusCode::SERVICE_UNAVAILABLE,
+                "the broker is not available to check the password; try again, or see pillion's log",
+            ),
+        };
+        let mut response = (status, Json(json!({ "error": message }))).into_response();
+        if status != StatusCode::UNAUTHORIZED {
+            response.headers_mut().insert(RETRY_AFTER, throttle::INTERVAL.as_secs().into());
+        } else if !request.contains_key(WRITE_HEADER) {
+            // The console's page has its own form; a challenge would open the browser's.
+            let challenge = HeaderValue::from_static("Basic realm=\"pillion\", charset=\"UTF-8\"");
+            response.headers_mut().insert(WWW_AUTHENTICATE, challenge);
+        }
+        response
+    }
+}
+
+/// The sessions, and the means to check passwords.
+pub(crate) struct Login {
+    verifier: Verifier,
+    sessions: Mutex<Sessions>,
+    throttle: Mutex<Throttle>,
+}
+
+impl Login {
+    pub(crate) fn new(watched: &Watched) -> Arc<Self> {
+        let throttle = Mutex::new(Throttle::new(Instant::now()));
+        Arc::new(Self { verifier: Verifier::new(watched.clone()), sessions: Mutex::default(), throttle })
+    }
+
+    /// The user of a request, by its session or else its Basic credentials.
+    pub(crate) async fn authenticate(&self, headers: &HeaderMap, host: IpAddr) -> Result<User, LoginError> {
+        let token = credentials::session_token(headers);
+        let of_session = token.and_then(|token| self.sessions.lock().find(token, Instant::now()));
+        if let Some((token, credentials)) = token.zip(of_session) {
+            return match self.verifier.verify(&credentials, host).await {
+                Err(LoginError::Rejected) => {
+                    self.sessions.lock().end(token);
+                    Err(LoginError::Required)
+                }
+                verified => verified,
+            };
+        }
+        let credentials = Credentials::of_basic_header(headers).ok_or(LoginError::Required)?;
+        self.attempt(&credentials, host).await
+    }
+
+    /// Checks a password with the cluster and returns the token of a new session.
+    async fn start_session(&self, credentials: Credentials, host: IpAddr) -> Result<String, LoginError> {
+        self.verifier.forget(&credentials, host);
+        let user = self.attempt(&credentials, host).await?;
+        tracing::info!(user = user.name, %host, "a user logged in to the console");
+        self.sessions.lock().start(credentials, Instant::now()).ok_or(LoginError::Unavailable)
+    }
+
+    /// Checks a password that may be a guess. The attempt is charged first and refunded on success, so
+    /// that concurrent or abandoned requests count too.
+    async fn attempt(&self, credentials: &Credentials, host: IpAddr) -> Result<User, LoginError> {
+        let started = Instant::now();
+        if !self.throttle.lock().charge(host, started) {
+            return Err(LoginError::Throttled);
+        }
+        let checked = self.verifier.verify(credentials, host).await;
+        if matches!(checked, Err(LoginError::Rejected)) {
+            // The name is not logged: it is a password whenever somebody types into the wrong field.
+            tracing::warn!(%host, "a login to the console failed");
+            tokio::time::sleep_until(started + FAILURE_DELAY).await;
+        } else {
+            self.throttle.lock().refund(host);
+        }
+        checked
+    }
+}
