@@ -3,6 +3,7 @@
 use std::io;
 use std::time::Duration;
 
+use pillion_client::SecurityConfig;
 use pillion_trace_context::http_client;
 
 /// The largest response body accepted.
@@ -23,6 +24,24 @@ pub(crate) struct HttpAnswer {
 /// When no complete HTTP response with a text body arrives in time. Any status is a valid response.
 pub(crate) async fn get(address: &str, path: &str, timeout: Duration) -> io::Result<HttpAnswer> {
     let response = http_client::get(&url(address, path)?, &[], timeout, BODY_BYTES_MAX).await?;
+    as_text(response.status().as_u16(), response.body())
+}
+
+/// Sends a GET request with the user and password of `security`. With `is_tls` its CA certificates verify the server.
+///
+/// # Errors
+/// The same as [`get`], or when `security` has no password or its certificates cannot be read.
+pub(crate) async fn get_as(
+    address: &str,
+    path: &str,
+    security: &SecurityConfig,
+    is_tls: bool,
+    timeout: Duration,
+) -> io::Result<HttpAnswer> {
+    let credentials = security.basic_credentials().ok_or_else(|| io::Error::other("there is no password"))?;
+    let tls = is_tls.then(|| security.tls_client_config()).transpose().map_err(io::Error::other)?;
+    let url = url(address, path)?.replacen("http", if is_tls { "https" } else { "http" }, 1);
+    let response = http_client::get_as(&url, credentials, tls, timeout, BODY_BYTES_MAX).await?;
     as_text(response.status().as_u16(), response.body())
 }
 

@@ -45,6 +45,20 @@ pub async fn get_with_tls(
     send(client(tls)?.get(url).header(ACCEPT, JSON), timeout, body_bytes_max).await
 }
 
+/// As [`get_with_tls`], with HTTP Basic authentication.
+///
+/// # Errors
+/// The same as [`get`].
+pub async fn get_as(
+    url: &str,
+    (username, password): (&str, &str),
+    tls: Option<ClientConfig>,
+    timeout: Duration,
+    body_bytes_max: usize,
+) -> io::Result<Response<Bytes>> {
+    send(client(tls)?.get(url).basic_auth(username, Some(password)).header(ACCEPT, JSON), timeout, body_bytes_max).await
+}
+
 /// Sends a POST request with a JSON body to an `http://` URL.
 ///
 /// # Errors

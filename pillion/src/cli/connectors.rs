@@ -1,14 +1,17 @@
 //! Which connectors of a configuration a command is about.
 
 use std::io::Write;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use clap::Args;
 use pillion_cdc::ConnectorConfig;
+use pillion_client::SecurityConfig;
 
 use super::cluster::BOOTSTRAP_ALIASES;
 use super::flags::{ConfigurationFlags, SourceFlags};
 use super::profile::store::Profiles;
+use super::security;
 use crate::config::{self, Configuration, Layers, Parts};
 
 /// The database, the cluster and the settings of one connector or several.
@@ -22,6 +25,9 @@ pub(super) struct ConnectorsFlags {
     /// Use the address and credentials of a saved profile instead of the configured ones
     #[arg(long, value_name = "NAME")]
     profile: Option<String>,
+    /// Use the address and credentials of a Kafka client properties file instead of the configured ones
+    #[arg(long, value_name = "FILE", conflicts_with = "profile")]
+    command_config: Option<PathBuf>,
     #[command(flatten)]
     configuration: ConfigurationFlags,
 }
@@ -60,10 +66,35 @@ impl ConnectorsFlags {
                 config.security = profile.security()?;
             }
         }
+        if let Some(path) = &self.command_config {
+            self.use_client_file(path, &mut chosen)?;
+        }
         if chosen.is_empty() {
             bail!("the configuration has no connector; name a database with --postgres URL");
         }
         Ok(chosen)
+    }
+
+    /// Replaces the connectors' credentials, and their address if the file has one. A connector that runs beside a
+    /// secured broker has no credentials that another process could use.
+    fn use_client_file(&self, path: &Path, chosen: &mut [Chosen]) -> Result<()> {
+        let (mut client, mut servers) = (SecurityConfig::default(), None);
+        for (key, value) in config::read_properties(path).map_err(anyhow::Error::msg)? {
+            if SecurityConfig::is_key(&key) {
+                security::set(&mut client, &key, &value, &path.to_string_lossy())?;
+            } else if key == config::BOOTSTRAP_SERVERS {
+                servers = Some(value);
+            }
+        }
+        security::validate(&client)?;
+        let servers = self.bootstrap.as_ref().or(servers.as_ref()).map(|list| config::bootstrap_servers(list));
+        for Chosen { config, .. } in chosen {
+            config.security = client.clone();
+            if let Some(servers) = &servers {
+                config.bootstrap_servers = servers.split(',').map(str::to_owned).collect();
+            }
+        }
+        Ok(())
     }
 
     /// The one that is meant.

@@ -18,6 +18,7 @@ Examples:
   pillion doctor --postgres URL -b 127.0.0.1:9092
   pillion doctor --config pillion.toml                 check every connector in the file
   pillion doctor --config pillion.toml --json          for a deployment pipeline
+  pillion doctor --config pillion.toml --command-config client.properties   a secured broker
 
 Doctor changes nothing and does not disturb a running connector. It checks the database even if
 no broker is running. The exit code is 1 if a check failed; warnings do not change it.")]

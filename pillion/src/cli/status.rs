@@ -23,6 +23,7 @@ use pillion_cdc::ConnectorConfig;
 use pillion_client::{Client, SecurityConfig};
 use tokio_util::sync::CancellationToken;
 
+use self::console::ConsoleAccess;
 use self::look::Look;
 use self::rates::Rates;
 use super::cluster::{Cluster, ClusterFlags, console_address};
@@ -59,9 +60,10 @@ pub(super) struct Arguments {
     /// Print JSON; with --watch, one object per line
     #[arg(short = 'J', long)]
     json: bool,
-    /// Address of the broker's web console (ui.listen)
-    #[arg(long, value_name = "HOST[:PORT]", default_value = "127.0.0.1:9180", value_parser = console_address)]
-    console: String,
+    /// Address of the broker's web console (ui.listen). If it has a login, the cluster's user and password are used
+    /// [default: 127.0.0.1:9180]
+    #[arg(long, value_name = "HOST[:PORT]", value_parser = console_address)]
+    console: Option<String>,
     #[command(flatten)]
     cluster: ClusterFlags,
     #[command(flatten)]
@@ -81,7 +83,9 @@ impl Arguments {
         process::run(Kind::Tool, async {
             let stop = signals::stop_on_signal()?;
             let client = cluster.connect().await?;
-            let shown = self.show(&client, &connectors, &stop).await;
+            let shown = self
+                .show(&client, &connectors, &ConsoleAccess::new(self.console.as_deref(), &cluster.config), &stop)
+                .await;
             client.shutdown().await;
             shown
         })
@@ -91,9 +95,10 @@ impl Arguments {
         &self,
         client: &Client,
         connectors: &[(String, ConnectorConfig)],
+        console: &ConsoleAccess,
         stop: &CancellationToken,
     ) -> Result<()> {
-        let mut before = Look::take(client, connectors, &self.console).await?;
+        let mut before = Look::take(client, connectors, console).await?;
         let mut interval = FIRST_INTERVAL;
         loop {
             tokio::select! {
@@ -102,7 +107,7 @@ impl Arguments {
             }
             let now = tokio::select! {
                 () = stop.cancelled() => return Ok(()),
-                look = Look::take(client, connectors, &self.console) => look?,
+                look = Look::take(client, connectors, console) => look?,
             };
             self.write(&now, &Rates::between(&before, &now))?;
             if !self.watch {

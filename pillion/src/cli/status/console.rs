@@ -2,14 +2,20 @@
 //!
 //! Invariant: a console that is not there, or is something else, is no error.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
+use pillion_client::{ClientConfig, SecurityConfig};
+use pillion_console::ConsoleConfig;
 use serde::{Deserialize, Serialize};
 
 use crate::http_exchange::{self, HttpAnswer};
 
 /// From connecting to the whole answer.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// The statuses of a console that requires a login, and of one that requires TLS.
+const UNAUTHORIZED: u16 = 401;
+const UPGRADE_REQUIRED: u16 = 426;
 
 /// The part of `/api/overview` that is shown.
 #[derive(Debug, Clone, Deserialize)]
@@ -64,9 +70,41 @@ pub(super) struct Pause {
     pub(super) attempts: u64,
 }
 
-/// Asks the console at `address`; `None` when nothing answers that can be understood, or it is another cluster's.
-pub(super) async fn ask(address: &str, cluster_id: &str) -> Option<Overview> {
-    let answer = http_exchange::get(address, "/api/overview", PATIENCE).await.ok()?;
+/// The console to ask, and the user to log in as.
+pub(super) struct ConsoleAccess {
+    address: String,
+    /// The cluster's settings, if its password may be sent to this console.
+    security: Option<SecurityConfig>,
+}
+
+impl ConsoleAccess {
+    /// The console at `address`, or else the local one. That gets the password only of a local cluster, because it
+    /// cannot belong to another.
+    pub(super) fn new(address: Option<&str>, cluster: &ClientConfig) -> Self {
+        let is_related = address.is_some() || cluster.bootstrap_servers.iter().all(|server| is_loopback(server));
+        let security = Some(cluster.security.clone()).filter(|_| is_related);
+        Self { address: address.unwrap_or(ConsoleConfig::DEFAULT_LISTEN).to_owned(), security }
+    }
+
+    /// The password is sent only on request, and only over TLS or loopback.
+    async fn get(&self, path: &str) -> Option<HttpAnswer> {
+        let answer = http_exchange::get(&self.address, path, PATIENCE).await.ok()?;
+        let is_tls = match answer.status {
+            UPGRADE_REQUIRED => true,
+            UNAUTHORIZED if is_loopback(&self.address) => false,
+            _ => return Some(answer),
+        };
+        http_exchange::get_as(&self.address, path, self.security.as_ref()?, is_tls, PATIENCE).await.ok()
+    }
+}
+
+fn is_loopback(address: &str) -> bool {
+    address.starts_with("localhost:") || address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback())
+}
+
+/// Asks the console; `None` when nothing answers that can be understood, or it is another cluster's.
+pub(super) async fn ask(console: &ConsoleAccess, cluster_id: &str) -> Option<Overview> {
+    let answer = console.get("/api/overview").await?;
     let overview = read(&answer)?;
     let is_same = overview.broker.as_ref().is_some_and(|broker| broker.cluster_id == cluster_id);
     is_same.then_some(overview)

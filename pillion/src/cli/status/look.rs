@@ -8,7 +8,7 @@ use pillion_cdc::ConnectorConfig;
 use pillion_cdc::outbox::{self, Health};
 use pillion_client::{Admin, AdminError, Client, ClusterDescription, ListedOffset, LogDirectory, Offset};
 
-use super::console::{self, Overview};
+use super::console::{self, ConsoleAccess, Overview};
 use crate::cli::group::{GROUPS_MAX, GroupLag, lag_counter, lag_of};
 
 /// What there was to see.
@@ -53,7 +53,11 @@ impl Look {
     ///
     /// # Errors
     /// When the cluster does not answer.
-    pub(super) async fn take(client: &Client, connectors: &[(String, ConnectorConfig)], console: &str) -> Result<Self> {
+    pub(super) async fn take(
+        client: &Client,
+        connectors: &[(String, ConnectorConfig)],
+        console: &ConsoleAccess,
+    ) -> Result<Self> {
         let (at, admin) = (Instant::now(), client.admin());
         let cluster = admin.describe_cluster().await?;
         let mut directories = BTreeMap::new();

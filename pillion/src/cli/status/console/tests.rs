@@ -11,3 +11,11 @@ fn an_overview_is_read_and_nothing_else_is() {
         assert!(read(&wrong).is_none(), "{wrong:?}");
     }
 }
+
+#[test]
+fn the_password_of_a_remote_cluster_is_not_offered_to_the_local_console() {
+    let cluster = |server: &str| ClientConfig { bootstrap_servers: vec![server.to_owned()], ..ClientConfig::default() };
+    assert!(ConsoleAccess::new(None, &cluster("kafka.example:9092")).security.is_none());
+    assert!(ConsoleAccess::new(None, &cluster("localhost:9092")).security.is_some());
+    assert!(ConsoleAccess::new(Some("kafka.example:9180"), &cluster("kafka.example:9092")).security.is_some());
+}
