@@ -23,6 +23,7 @@ mod named;
 mod problem;
 mod properties;
 pub(crate) mod redaction;
+mod security;
 mod typed;
 mod values;
 
@@ -37,5 +38,6 @@ pub(crate) use keys::{
 };
 pub(crate) use layers::{Layers, Origin};
 pub(crate) use properties::read_properties;
+pub(crate) use security::has_authorizer;
 pub(crate) use typed::{Configuration, Parts};
 pub(crate) use values::{CREDENTIALS_IN_ADDRESS, normalized};

@@ -6,10 +6,12 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use pillion_broker::{Broker, ListenerConfig};
+use pillion_broker::{Broker, ListenerConfig, SecurityProtocol};
 use pillion_client::{Client, ClientConfig, ErrorCode, NewTopic};
+use pillion_console::Cluster;
 
 use crate::config::Configuration;
+use crate::own_broker;
 
 /// The time that the broker has to create all topics.
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -23,17 +25,20 @@ pub(crate) async fn create(configuration: &Configuration) -> Result<()> {
         return Ok(());
     };
     let mut config = config.clone();
-    config.listeners =
-        vec![ListenerConfig { name: "PLAINTEXT".to_owned(), bind: "127.0.0.1:0".to_owned(), advertised: None }];
+    // The listener keeps its protection, and with it the internal listener that the request uses.
+    let secured =
+        config.listeners.iter().find(|one| config.security_protocol(&one.name) != Some(SecurityProtocol::Plaintext));
+    let name = secured.or(config.listeners.first()).map_or("PLAINTEXT", |listener| &listener.name).to_owned();
+    config.listeners = vec![ListenerConfig { name, bind: "127.0.0.1:0".to_owned(), advertised: None }];
     let broker = Broker::start(config).await?;
-    if let Err(error) = request(broker.address().to_string(), configuration.initial_topics.clone()).await {
+    if let Err(error) = request(own_broker::cluster(&broker), configuration.initial_topics.clone()).await {
         tracing::error!("KAFKA_CREATE_TOPICS: {error:#}");
     }
     broker.shutdown().await.context("the broker did not stop cleanly after it created KAFKA_CREATE_TOPICS")
 }
 
-async fn request(address: String, topics: Vec<NewTopic>) -> Result<()> {
-    let client = Client::connect(ClientConfig { bootstrap_servers: vec![address], ..ClientConfig::default() }).await?;
+async fn request(Cluster { bootstrap_servers, security }: Cluster, topics: Vec<NewTopic>) -> Result<()> {
+    let client = Client::connect(ClientConfig { bootstrap_servers, security, ..ClientConfig::default() }).await?;
     let outcomes = client.admin().create_topics(topics, TIMEOUT).await;
     client.shutdown().await;
     for error in outcomes?.into_iter().filter_map(|outcome| outcome.result.err()) {

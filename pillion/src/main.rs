@@ -16,6 +16,7 @@ mod demo;
 mod embedded_postgres;
 mod http_exchange;
 mod initial_topics;
+mod own_broker;
 mod reloading;
 mod sidecar;
 mod signals;

@@ -11,8 +11,8 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use anyhow::{Context, Result, anyhow};
-use pillion_broker::{Broker, BrokerConfig, RunningBroker};
+use anyhow::{Context, Result, anyhow, bail};
+use pillion_broker::{Broker, BrokerConfig, RunningBroker, SecurityProtocol};
 use pillion_cdc::{Connector, ConnectorConfig, ConnectorError, StartError};
 use pillion_client::SecurityConfig;
 use pillion_console::{Cluster, Console, Watched, WatchedConnector};
@@ -22,7 +22,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use crate::config::redaction::escaped;
-use crate::config::{Configuration, NamedConnector};
+use crate::config::{self, Configuration, NamedConnector};
+use crate::own_broker;
 use crate::reloading::{Reloading, Reread};
 
 /// Spans of this target are there for the log's lines only and are not exported: they last as long as the process.
@@ -75,7 +76,10 @@ impl Sidecar {
         for warning in &configuration.warnings {
             tracing::warn!("{warning}");
         }
+        let has_login = has_login(&configuration)?;
         let mut options = configuration.console_options;
+        options.check_certificate()?;
+        options.login = Some(has_login);
         options.memory_budget = configuration.broker.as_ref().map(BrokerConfig::memory_budget);
         if let Some(budget) = options.memory_budget {
             crate::allocator::fit_to(budget);
@@ -95,17 +99,17 @@ impl Sidecar {
         }
         let connectors = Connectors { watched: watched.clone(), ..Connectors::default() };
         let mut sidecar = Self { broker, connectors, console, data_directory };
-        if let (Some(broker), Some(address)) = (&sidecar.broker, sidecar.broker_address()) {
-            let security = SecurityConfig::default();
-            watched.show_cluster(Cluster { bootstrap_servers: vec![address.to_string()], security });
+        let own = sidecar.broker.as_ref();
+        if let Some(broker) = own {
+            broker.internal_access().into_iter().for_each(|access| watched.log_in_through(access));
+            watched.show_cluster(own_broker::cluster(broker));
             watched.broker_started(broker.observer());
         }
-        let own_address = sidecar.broker_address();
         if let Some(config) = configuration.connector {
-            sidecar.connectors.start(None, config, own_address.filter(|_| !configuration.is_bootstrap_given));
+            sidecar.connectors.start(None, config, own.filter(|_| !configuration.is_bootstrap_given));
         }
         for NamedConnector { name, config, is_bootstrap_given } in configuration.named_connectors {
-            sidecar.connectors.start(Some(name), config, own_address.filter(|_| !is_bootstrap_given));
+            sidecar.connectors.start(Some(name), config, own.filter(|_| !is_bootstrap_given));
         }
         // The caller prints to standard output next, which may be the same terminal or file.
         telemetry::flush_logs();
@@ -114,13 +118,12 @@ impl Sidecar {
 
     /// Address of the broker's first listener, connectable from this machine.
     pub(crate) fn broker_address(&self) -> Option<SocketAddr> {
-        let bound = self.broker.as_ref()?.address();
-        let mut reachable = bound;
-        if bound.ip().is_unspecified() {
-            let loopback = if bound.is_ipv4() { [127, 0, 0, 1].into() } else { std::net::Ipv6Addr::LOCALHOST.into() };
-            reachable.set_ip(loopback);
-        }
-        Some(reachable)
+        self.broker.as_ref().map(own_broker::address)
+    }
+
+    /// The console's URL, if there is one.
+    pub(crate) fn console_url(&self) -> Option<String> {
+        self.console.as_ref().and_then(Console::page_url)
     }
 
     /// Where the console is, if there is one.
@@ -175,7 +178,7 @@ impl Sidecar {
         let listeners = self.broker.iter().flat_map(RunningBroker::addresses).map(|(_, address)| address.to_string());
         let kafka = self.broker.as_ref().map(|_| listeners.collect::<Vec<_>>().join(", "));
         let data_directory = self.data_directory.as_ref().map(|directory| directory.path.display().to_string());
-        let console = self.console_address().map(|address| format!("http://{address}"));
+        let console = self.console_url();
         let format = TelemetrySettings::from_environment("pillion", version).ok().and_then(|read| read.log_format);
         if !format.map_or_else(|| std::io::stderr().is_terminal(), |format| format == LogFormat::Human) {
             return tracing::info!(version, kafka, data_directory, console, "pillion started");
@@ -216,6 +219,40 @@ impl Sidecar {
     }
 }
 
+/// Whether the console requires a login.
+///
+/// # Errors
+/// When `ui.login=true`, but nothing could check a password.
+fn has_login(configuration: &Configuration) -> Result<bool> {
+    let wanted = configuration.console_options.login;
+    let Some(broker) = &configuration.broker else {
+        let first =
+            configuration.connector.as_ref().or(configuration.named_connectors.first().map(|named| &named.config));
+        if wanted == Some(true) && first.is_none_or(|first| first.security.mechanism().is_none()) {
+            bail!(
+                "ui.login=true needs a cluster that checks passwords; connect to it with PLAIN or SCRAM, or remove ui.login"
+            );
+        }
+        return Ok(wanted == Some(true));
+    };
+    let has_users = broker.authenticates_clients() || config::has_authorizer(broker);
+    let has_tls = broker.listeners.iter().any(|one| broker.security_protocol(&one.name) == Some(SecurityProtocol::Ssl));
+    match wanted {
+        Some(true) if !has_users && !has_tls => {
+            bail!(
+                "ui.login=true needs a broker with users; add a SASL listener (see docs/security.md), or remove ui.login"
+            )
+        }
+        Some(false) if has_users && configuration.console.listen.is_some() => {
+            tracing::warn!(
+                "ui.login=false: anyone who reaches the console bypasses the broker's authentication and ACLs"
+            );
+        }
+        _ => {}
+    }
+    Ok(wanted.unwrap_or(has_users))
+}
+
 impl DataDirectory {
     fn of(config: &BrokerConfig) -> Self {
         let path = std::path::absolute(&config.data_directory).unwrap_or_else(|_| config.data_directory.clone());
@@ -247,9 +284,15 @@ impl ConnectorLabel {
 
 impl Connectors {
     /// Starts one; `broker` takes the place of its brokers.
-    fn start(&mut self, name: Option<String>, mut config: ConnectorConfig, broker: Option<SocketAddr>) {
-        if let Some(address) = broker {
-            config.bootstrap_servers = vec![address.to_string()];
+    fn start(&mut self, name: Option<String>, mut config: ConnectorConfig, broker: Option<&RunningBroker>) {
+        match broker {
+            Some(broker) if config.security.protocol() == SecurityConfig::default().protocol() => {
+                Cluster { bootstrap_servers: config.bootstrap_servers, security: config.security } =
+                    own_broker::cluster(broker);
+            }
+            // A connector with its own credentials is an ordinary user of the first listener.
+            Some(broker) => config.bootstrap_servers = vec![own_broker::address(broker).to_string()],
+            None => {}
         }
         let span = match &name {
             Some(name) => tracing::error_span!(target: LOG_CONTEXT, "connector", name),
@@ -292,6 +335,9 @@ pub(crate) async fn run(configuration: Configuration, reread: Reread, stop: Canc
                 () = stop.cancelled() => break Ok(()),
                 ended = sidecar.ended() => break ended,
                 () = reloading.asked() => {}
+            }
+            if let Some(console) = &sidecar.console {
+                console.reload_certificate().await;
             }
             reloading.reload(sidecar.broker.as_ref()).await;
         },

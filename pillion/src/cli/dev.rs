@@ -141,12 +141,12 @@ fn print_addresses(sidecar: &Sidecar, url: &str, table: &str, traces: Option<&Tr
     let address = sidecar.broker_address().context("the broker has no address")?;
     let mut stdout = std::io::stdout().lock();
     writeln!(stdout, "\nPostgreSQL  {url}\nKafka       {address}")?;
-    if let Some(console) = sidecar.console_address() {
-        writeln!(stdout, "Console     http://{console}")?;
+    if let Some(console) = sidecar.console_url() {
+        writeln!(stdout, "Console     {console}")?;
         if let Some(endpoint) = traces.map(TraceStore::endpoint) {
             writeln!(
                 stdout,
-                "Traces      http://{console}/#/traces
+                "Traces      {console}/#/traces
 
 To see your service's traces, start it with:
   export OTEL_EXPORTER_OTLP_ENDPOINT={endpoint} OTEL_EXPORTER_OTLP_PROTOCOL=http/protobuf"

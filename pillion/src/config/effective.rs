@@ -1,7 +1,6 @@
 //! Every key with the value in force, for `pillion config`.
 
 use pillion_cdc::{ConnectorConfig, SnapshotMode};
-use pillion_client::SecurityConfig;
 
 use super::connectors::{NO_DATABASE, NamedConnector};
 use super::keys::{self, Key};
@@ -31,14 +30,14 @@ pub(crate) struct EffectiveSetting {
 /// # Errors
 /// Every problem at once.
 pub(crate) fn effective(layers: Layers) -> Result<Vec<EffectiveSetting>, ConfigurationError> {
-    let Said { plain, named } = layers.said();
+    let Said { plain, named, of_broker, .. } = layers.said();
     let mut layers = layers;
     layers.add_default(keys::POSTGRES_URL, NO_DATABASE);
     let configuration = Configuration::read(layers, Parts { broker: true, connector: true })?;
     let broker_values = configuration.broker.as_ref().map(pillion_broker::BrokerConfig::settings).unwrap_or_default();
     let mut effective = Vec::with_capacity(keys::all().len());
     for &Key { name: key, default, .. } in keys::all() {
-        let setting = plain.get(key);
+        let setting = of_broker.get(key).or(plain.get(key));
         let from_broker = broker_values.iter().find(|(known, _)| *known == key).map(|(_, value)| value.clone());
         let shown = from_broker.or_else(|| shown(key, setting, configuration.connector.as_ref()));
         let value = shown.or_else(|| default.map(str::to_owned));
@@ -46,7 +45,7 @@ pub(crate) fn effective(layers: Layers) -> Result<Vec<EffectiveSetting>, Configu
     }
     let listed = |key: &&str| keys::all().iter().any(|known| known.name == *key);
     for (key, setting) in plain.iter().filter(|(key, _)| !listed(key)) {
-        let (key, value, origin) = ((*key).to_owned(), Some(masked(&setting.value)), setting.origin.clone());
+        let (key, value, origin) = ((*key).to_owned(), shown(key, Some(setting), None), setting.origin.clone());
         effective.push(EffectiveSetting { key, value, origin });
     }
     for NamedConnector { name, config, .. } in &configuration.named_connectors {
@@ -85,8 +84,7 @@ fn shown(key: &str, setting: Option<&Setting>, connector: Option<&ConnectorConfi
     let setting = setting?;
     match key {
         keys::POSTGRES_URL => connector.map(|connector| masked(&connector.postgres.to_string())),
-        "database.password" => Some(HIDDEN.to_owned()),
-        key if SecurityConfig::is_secret(key) => Some(HIDDEN.to_owned()),
+        key if keys::is_secret(key) => Some(HIDDEN.to_owned()),
         _ => Some(masked(&setting.value)),
     }
 }

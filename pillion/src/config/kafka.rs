@@ -1,13 +1,15 @@
 //! Kafka's broker settings, from a `server.properties` or a container image's variables, translated to pillion's.
 //!
 //! A key that pillion has is taken. Keys that tune what pillion lacks (controllers, replication, thread pools) are
-//! ignored, and a warning names them. Protective keys that pillion cannot enforce (TLS, authorization, quotas, tiered
+//! ignored, and a warning names them. Protective keys that pillion cannot enforce (plug-ins, delegation tokens, tiered
 //! storage) are refused with the reason, unless they have Kafka's default. An unknown key is refused as in a TOML file.
 //! Invariant: no message repeats a value, which may be a password.
 
 pub(super) mod environment;
+mod jaas;
 mod known;
 mod listeners;
+mod secrets;
 pub(super) mod topics;
 
 use std::collections::BTreeMap;
@@ -19,7 +21,7 @@ use super::properties::{self, Pairs};
 use super::{debezium, redaction};
 use known::Handling;
 
-pub(super) use known::{broker_keys, explanation};
+pub(super) use known::{asks_for_nothing, broker_keys, explanation};
 pub(super) use listeners::ListenerRoles;
 
 /// The largest values that pillion takes, of keys that Kafka lets go higher. They are limits, so a lower one is safe.
@@ -93,11 +95,12 @@ fn translate(mut given: Properties, roles: &mut ListenerRoles) -> Translation {
     roles.take_from(&mut given);
     let (mut ignored, mut replicated) = (Vec::new(), Vec::new());
     for (key, mut property) in given {
-        match known::handling(&key, &property.value) {
+        let handling =
+            if roles.is_for_controller(&key) { Handling::Ignored } else { known::handling(&key, &property.value) };
+        match handling {
             Handling::Setting => {
                 if key == LISTENERS || key == ADVERTISED_LISTENERS {
                     property.value = roles.for_clients(&property.value, key == ADVERTISED_LISTENERS);
-                    translation.problems.extend(roles.problems(&property.value));
                 }
                 translation.adjust_number(&key, &mut property);
                 translation.settings.insert(key, property);
@@ -174,7 +177,7 @@ fn other_nodes(given: &Properties) -> Option<String> {
 
 /// Whether `key` is a key of pillion's broker.
 fn is_own_broker_key(key: &str) -> bool {
-    keys::find(key).is_some_and(|(_, part)| part == keys::Part::Broker)
+    keys::listeners::is_shared(key) || keys::find(key).is_some_and(|(_, part)| part == keys::Part::Broker)
 }
 
 #[cfg(test)]

@@ -12,6 +12,7 @@ mod connector;
 mod database;
 mod environment;
 mod kafka;
+pub(super) mod listeners;
 mod process;
 mod security;
 
@@ -105,6 +106,11 @@ pub(crate) const DATABASE_KEYS: [(&str, &str); 9] = [
     ("database.sslkey", "sslkey"),
 ];
 
+/// The security protocol of each listener (Kafka's name).
+pub(crate) const PROTOCOL_MAP: &str = "listener.security.protocol.map";
+/// The protocol that a connector uses (Kafka's name).
+pub(crate) const SECURITY_PROTOCOL: &str = "security.protocol";
+
 /// Whether the variables of Kafka's container images are read.
 pub(crate) const KAFKA_ENVIRONMENT: &str = "kafka.environment";
 
@@ -154,7 +160,12 @@ const SIMILARITY_MIN: f64 = 0.8;
 
 static KEYS: LazyLock<Vec<Key>> = LazyLock::new(|| {
     let broker = BrokerConfig::described().into_iter().map(broker_key);
-    let own = BROKER_KEYS.into_iter().chain(broker).chain(kafka::KEYS.iter().copied());
+    let security = listeners::DESCRIBED.iter().filter(|setting| !listeners::is_shared(setting.key));
+    let own = BROKER_KEYS
+        .into_iter()
+        .chain(broker)
+        .chain(security.cloned().map(broker_key))
+        .chain(kafka::KEYS.iter().copied());
     let others = connector::KEYS.iter().chain(database::KEYS).chain(security::KEYS).chain(process::KEYS);
     own.chain(others.copied()).collect()
 });
@@ -167,7 +178,13 @@ pub(crate) fn all() -> &'static [Key] {
 /// The key as it is spelt in the table, and whom it is for.
 pub(crate) fn find(key: &str) -> Option<(&'static str, Part)> {
     let listed = KEYS.iter().find(|known| known.name == key).map(|known| (known.name, known.part));
-    listed.or_else(|| TopicCreation::is_key(key).then(|| (kept(key), Part::Connector)))
+    let of_topics = || TopicCreation::is_key(key).then(|| (kept(key), Part::Connector));
+    listed.or_else(of_topics).or_else(|| listeners::base(key).map(|_| (kept(key), Part::Broker)))
+}
+
+/// Whether the value of a key must never be shown.
+pub(super) fn is_secret(key: &str) -> bool {
+    BrokerConfig::is_secret_key(key) || KEYS.iter().any(|known| known.name == key && known.kind == "password")
 }
 
 /// Whether a key fits a pattern, in which one `*` stands for any text.
@@ -186,7 +203,7 @@ fn broker_key(setting: SettingDescription) -> Key {
 }
 
 /// A text kept for as long as the process runs, as the table is: a default, or one of the keys without number,
-/// `topic.creation.<group>.<setting>`. A configuration is read once and has a handful of them.
+/// such as `topic.creation.<group>.<setting>`. A configuration is read once and has a handful of them.
 fn kept(text: &str) -> &'static str {
     static KEPT: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());
     let mut all = KEPT.lock().unwrap_or_else(PoisonError::into_inner);

@@ -17,7 +17,7 @@ use super::named::{self, Named};
 use super::problem::PROBLEMS_MAX;
 use super::properties::{self, Pairs};
 use super::redaction::{self, Secrets};
-use super::values;
+use super::{security, values};
 
 /// Where a value comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,6 +70,10 @@ pub(super) struct Said {
     pub(super) plain: Settings,
     /// By keys of one connector only.
     pub(super) named: Named,
+    /// The broker's values of the TLS and SASL keys that connectors have too.
+    pub(super) of_broker: Settings,
+    /// Whether Kafka's settings secure a controller's listener.
+    pub(super) has_secured_controller: bool,
 }
 
 /// The layers put together so far. Add the file first, then the environment, then flags.
@@ -83,6 +87,10 @@ pub(crate) struct Layers {
     /// The roles that Kafka's settings give to listeners.
     listener_roles: ListenerRoles,
     initial_topics: Vec<NewTopic>,
+    /// Whether the file is a `server.properties`.
+    has_kafka_file: bool,
+    /// The selected connector's own values of the keys that the broker has too.
+    selected: Settings,
     /// The problems with values that cannot be used, by key. A later layer that sets the key removes its problem.
     unusable: BTreeMap<&'static str, String>,
 }
@@ -129,7 +137,7 @@ impl Layers {
 
     /// The secrets inside the values that messages may quote.
     pub(super) fn secrets(&self) -> Secrets {
-        let layers = self.said.named.values().chain([&self.said.plain]);
+        let layers = self.said.named.values().chain([&self.said.plain, &self.said.of_broker, &self.selected]);
         let quotable = layers.flatten().filter(|(key, _)| !is_never_quoted(key));
         Secrets::of(quotable.map(|(_, setting)| setting.value.as_str()))
     }
@@ -159,10 +167,22 @@ impl Layers {
         let read = kafka::read(&self.file_text, &mut self.listener_roles);
         let origin = Origin::File(path.to_owned());
         for (key, property) in read.settings {
-            self.add(&key, property.value, origin.clone());
+            self.add_of_kafka(&key, property.value, origin.clone());
         }
+        self.has_kafka_file = true;
         self.problems.extend(read.problems.into_iter().map(|problem| format!("{}: {problem}", path.display())));
         self.warnings.extend(read.warnings.into_iter().map(|warning| format!("{}: {warning}", path.display())));
+    }
+
+    /// Adds a broker setting of Kafka's, which never reaches a connector.
+    fn add_of_kafka(&mut self, key: &str, value: String, origin: Origin) {
+        let Some((key, _)) = keys::find(key).filter(|_| keys::listeners::is_shared(key)) else {
+            return self.add(key, value, origin);
+        };
+        match values::normalized(key, value) {
+            Ok(value) => drop(self.said.of_broker.insert(key, Setting { value, origin })),
+            Err(reason) => self.problems.push(format!("{key} ({origin}): {reason}")),
+        }
     }
 
     fn add_table(&mut self, prefix: &str, table: &toml::Table, origin: &Origin) {
@@ -210,6 +230,7 @@ impl Layers {
         let (key, origin) = (key.trim(), Origin::Flag(set_flag(key.trim(), !value.is_empty())));
         let part = match named::split(key) {
             Some(_) => Some(Part::Connector),
+            None if keys::listeners::is_shared(key) => None,
             None => keys::find(key).map(|(_, part)| part),
         };
         match part {
@@ -224,7 +245,10 @@ impl Layers {
     /// Leaves one connector only: what `connector.<name>` says and inherits takes the place of the plain keys.
     pub(crate) fn select(&mut self, name: &str) {
         match self.said.named.remove(name) {
-            Some(own) => self.said.plain = named::inherited(&self.said.plain, name, &own),
+            Some(mut own) => {
+                self.selected = own.extract_if(.., |key, _| keys::listeners::is_shared(key)).collect();
+                self.said.plain = named::inherited(&self.said.plain, name, &own);
+            }
             None => {
                 let known: Vec<&str> = self.said.named.keys().map(String::as_str).collect();
                 let known = if known.is_empty() {
@@ -276,19 +300,24 @@ impl Layers {
 
     /// What was said so far, defaults not among it.
     pub(super) fn said(&self) -> Said {
-        self.said.clone()
+        self.assigned().0
+    }
+
+    /// What was said, with the keys that broker and connectors share assigned to one of them, and a warning about that.
+    fn assigned(&self) -> (Said, Option<String>) {
+        let mut said =
+            Said { has_secured_controller: self.listener_roles.has_secured_controller(), ..self.said.clone() };
+        let warning = security::assign_shared_keys(&mut said);
+        said.plain.extend(self.selected.clone());
+        (said, warning)
     }
 
     /// The settings, with everything wrong and everything worth knowing so far.
     pub(super) fn into_parts(mut self) -> (Said, Vec<String>, Vec<String>) {
+        let (said, warning) = self.assigned();
         self.problems.extend(self.unusable.into_values());
-        // The listeners may come from another layer than their security protocols.
-        let listeners = self.said.plain.get(keys::LISTENERS).map_or(keys::DEFAULT_LISTENER, |setting| &setting.value);
-        let secured = self.listener_roles.problems(listeners);
-        let is_new = |problem: &String| !self.problems.iter().any(|known| known.ends_with(problem));
-        let secured: Vec<String> = secured.into_iter().filter(is_new).collect();
-        self.problems.extend(secured);
-        (self.said, self.problems, self.warnings)
+        self.warnings.extend(warning);
+        (said, self.problems, self.warnings)
     }
 
     /// The settings.
@@ -311,7 +340,7 @@ fn set_flag(key: &str, has_value: bool) -> String {
 
 /// Whether no message repeats the value of this key. Masking its parts would only alter examples in messages.
 fn is_never_quoted(key: &str) -> bool {
-    key == keys::POSTGRES_URL || keys::all().iter().any(|known| known.name == key && known.kind == "password")
+    key == keys::POSTGRES_URL || keys::is_secret(key)
 }
 
 /// The text of a value that is not a table; `None` for dates and nested arrays.

@@ -108,10 +108,6 @@ fn check_name(name: &str) -> Result<(), String> {
     if !is_name {
         return Err("a listener name may contain only A-Z, 0-9, _ and -".to_owned());
     }
-    // Kafka reads these names as protocols: taking them for plain text would promise what is not there.
-    if name == "SSL" || name.starts_with("SASL_") {
-        return Err(format!("{name} listeners are not supported; pillion's listeners use plain text"));
-    }
     Ok(())
 }
 

@@ -14,6 +14,7 @@ use super::keys::{self, Part};
 use super::layers::{Layers, Origin, Said, Setting, Settings};
 use super::listeners;
 use super::problem::ConfigurationError;
+use super::security::BrokerSecurity;
 
 /// Which parts of pillion a command runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,9 +69,16 @@ impl Configuration {
         let (secrets, initial_topics) = (layers.secrets(), layers.initial_topics().to_vec());
         let (said, problems, warnings) = layers.into_parts();
         let fixed = FixedSettings::of(&said, parts);
-        let Said { plain, named } = said;
+        let Said { plain, named, of_broker, has_secured_controller } = said;
         let mut reader = Reader { settings: plain, problems, warnings };
-        let broker = parts.broker.then(|| reader.broker());
+        let mut broker = parts.broker.then(|| reader.broker());
+        if let Some(config) = &mut broker {
+            let Reader { settings: plain, problems, warnings } = &mut reader;
+            let has_client =
+                parts.connector || named.values().chain([&*plain]).any(|own| own.contains_key(keys::SECURITY_PROTOCOL));
+            BrokerSecurity { plain, of_broker: &of_broker, has_client, has_secured_controller, problems, warnings }
+                .apply(config);
+        }
         let (connector, named_connectors) = match parts.connector {
             true => connectors::read(&reader.settings, &named, &mut reader.problems, &mut reader.warnings),
             false => (None, Vec::new()),

@@ -18,6 +18,7 @@ pub(crate) fn normalized(key: &str, value: String) -> Result<String, &'static st
     let is_boolean = keys::all().iter().any(|known| known.name == key && known.kind == "boolean");
     let is_path = key == LOG_DIRS
         || key.ends_with(".location")
+        || key == "sasl.scram.users.file"
         || matches!(key, "database.sslrootcert" | "database.sslcert" | "database.sslkey");
     match key {
         _ if is_boolean => {

@@ -15,7 +15,10 @@ pub(super) fn document() -> String {
         (
             Part::Broker,
             "Broker settings",
-            "Names and defaults are Kafka's, with [some differences](clients.md#differences-from-kafka).",
+            "Names and defaults are Kafka's, with [some differences](clients.md#differences-from-kafka). Most `ssl.*` and \
+             `sasl.*` keys can be set for one listener as `listener.name.<listener>.<key>`. `ssl.keystore.*`, \
+             `ssl.truststore.*`, `ssl.key.password` and `sasl.jaas.config` are listed with the connector, and apply to the \
+             broker instead if it has a [secured listener](security.md#listeners).",
         ),
         (
             Part::Connector,

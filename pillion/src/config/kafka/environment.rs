@@ -7,10 +7,12 @@ use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use pillion_broker::SecurityProtocol;
 use pillion_client::NewTopic;
 
+use super::secrets::ImpliedSettings;
 use super::{ListenerRoles, Properties, Property, Translation, known, listeners, topics};
-use crate::config::keys::{ADVERTISED_LISTENERS, KAFKA_ENVIRONMENT, LISTENERS, LOG_DIRS};
+use crate::config::keys::{self, ADVERTISED_LISTENERS, KAFKA_ENVIRONMENT, LISTENERS, LOG_DIRS};
 use crate::config::redaction;
 
 /// Broker keys that Kafka 4.4 does not list, but that compose files set: those of older versions and of plug-ins.
@@ -49,11 +51,14 @@ impl Variables {
         let (mut given, mut misspelled) = (Properties::new(), Vec::new());
         for prefix in ["KAFKA_", "KAFKA_CFG_"] {
             for (name, value) in &all {
-                let is_legal = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._".contains(&byte));
+                let signs: &[u8] = if name.contains("_LISTENER_NAME_") { b"._-" } else { b"._" };
+                let is_legal = name.bytes().all(|byte| byte.is_ascii_alphanumeric() || signs.contains(&byte));
                 let is_service_link = value.starts_with("tcp://");
                 let Some(rest) = name.strip_prefix(prefix).filter(|_| is_legal && !is_service_link) else { continue };
-                let key = rest.to_ascii_lowercase().replace('_', ".");
-                let is_listed = known::is_broker_key(&key) || OTHER_KEYS.contains(&key.as_str());
+                let key = keys::listeners::of_variable(rest);
+                let is_listed = known::is_broker_key(&key)
+                    || OTHER_KEYS.contains(&key.as_str())
+                    || keys::listeners::base(&key).is_some();
                 let is_port = key == "port" && value.parse::<u16>().is_ok();
                 if is_listed || is_port || OTHER_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
                     given.insert(key, Property { name: name.clone(), value: value.clone() });
@@ -108,6 +113,11 @@ impl Variables {
         let topics = topics::parse(self.all.get(topics::VARIABLE).map_or("", String::as_str), separator);
         let topics = topics.map_err(|problem| translation.problems.push(problem)).unwrap_or_default();
         (translation, topics)
+    }
+
+    /// The security settings that other variables than broker keys imply for these listeners.
+    pub(in crate::config) fn implied<'a>(&'a self, listeners: &'a [(String, SecurityProtocol)]) -> ImpliedSettings<'a> {
+        ImpliedSettings::new(&self.all, listeners)
     }
 
     /// Whether the wurstmeister image would get a missing value from the output of this variable's command.

@@ -2,6 +2,8 @@
 
 use std::sync::LazyLock;
 
+use pillion_broker::BrokerConfig;
+
 use super::is_own_broker_key;
 use crate::config::keys::{self, fits};
 use crate::config::properties::{self, Pairs};
@@ -25,12 +27,13 @@ pub(super) enum Handling {
 static DEFAULTS: LazyLock<Pairs> =
     LazyLock::new(|| properties::parse(include_str!("defaults.properties")).unwrap_or_default());
 
-const NO_SECURITY: &str = "pillion's listeners use plain text without authentication; remove this setting if the \
-    broker may be open to everyone who can reach it";
-const NO_AUTHORIZER: &str = "pillion has no authorizer; remove this setting if every client may do everything";
+const NO_SETTING: &str = "the broker has no such TLS or SASL setting; `pillion config keys` lists those that it has";
+const NO_TOKENS: &str = "pillion has no delegation tokens; remove this setting, and use SCRAM or OAUTHBEARER";
+const NO_AUTHORIZER: &str =
+    "pillion's only authorizer is Kafka's StandardAuthorizer; remove this setting, and use ACLs";
 const NO_POLICY: &str = "pillion cannot run Java plug-ins; remove this setting if the broker may run without it";
 const NO_QUOTA: &str =
-    "pillion cannot enforce this quota; remove it, and use max.connections or max.connections.per.ip";
+    "pillion cannot enforce this quota; remove it, and use `pillion quota`, max.connections or max.connections.per.ip";
 const NO_TIERS: &str = "pillion has no tiered storage and would delete the records that were to be moved; remove this \
     setting and raise the retention";
 
@@ -47,18 +50,13 @@ const REFUSED: &[(&str, &str)] = &[
     ("max.connection.creation.rate", NO_QUOTA),
     ("max.connections.per.ip.overrides", NO_QUOTA),
     ("quota.*.default", NO_QUOTA),
-    ("ssl.*", NO_SECURITY),
-    ("sasl.*", NO_SECURITY),
-    ("listener.name.*", NO_SECURITY),
-    ("security.providers", NO_SECURITY),
-    ("security.inter.broker.protocol", NO_SECURITY),
-    ("connections.max.reauth.ms", NO_SECURITY),
-    ("delegation.token.*", NO_SECURITY),
-    ("principal.builder.class", NO_AUTHORIZER),
+    ("ssl.*", NO_SETTING),
+    ("sasl.*", NO_SETTING),
+    ("listener.name.*", NO_SETTING),
+    ("security.providers", NO_POLICY),
+    ("delegation.token.*", NO_TOKENS),
     ("authorizer.*", NO_AUTHORIZER),
     ("confluent.authorizer.*", NO_AUTHORIZER),
-    ("super.users", NO_AUTHORIZER),
-    ("allow.everyone.if.no.acl.found", NO_AUTHORIZER),
     ("client.quota.callback.class", NO_POLICY),
     ("create.topic.policy.class.name", NO_POLICY),
     ("alter.config.policy.class.name", NO_POLICY),
@@ -70,6 +68,7 @@ const REFUSED: &[(&str, &str)] = &[
 ];
 
 /// Patterns of the ignored keys that Kafka 4.4 does not list: those of other versions, of plug-ins and of Confluent.
+/// A key that pillion has is never ignored, whatever pattern it fits.
 const IGNORED: &[&str] = &[
     "auto.include.jmx.reporter",
     "broker.id.generation.enable",
@@ -131,6 +130,10 @@ pub(super) fn handling(key: &str, value: &str) -> Handling {
     if is_own_broker_key(key) {
         return Handling::Setting;
     }
+    // These configure a broker's connections to other brokers, or Java's TLS.
+    if BrokerConfig::is_security_key(key) {
+        return Handling::Ignored;
+    }
     if key == "process.roles" {
         let is_broker = value.is_empty() || value.split(',').any(|role| role.trim().eq_ignore_ascii_case("broker"));
         return if is_broker { Handling::Satisfied } else { Handling::Refused(NO_BROKER) };
@@ -146,7 +149,7 @@ pub(super) fn handling(key: &str, value: &str) -> Handling {
 }
 
 /// Whether a protective key is empty, has Kafka's default, or turns its protection off.
-fn asks_for_nothing(key: &str, value: &str) -> bool {
+pub(in crate::config) fn asks_for_nothing(key: &str, value: &str) -> bool {
     let harmless = match key {
         "allow.everyone.if.no.acl.found" => "true",
         _ if key.starts_with("confluent.") => "false",

@@ -1,9 +1,10 @@
-//! Kafka's listeners: which are for controllers, which security protocol each has, and the keys that preceded them.
+//! Kafka's listeners: which are for controllers, and the keys that preceded them.
 
 use std::collections::BTreeSet;
 
 use super::{Properties, Property};
-use crate::config::keys::{ADVERTISED_LISTENERS, LISTENERS};
+use crate::config::keys::listeners::listener_of;
+use crate::config::keys::{ADVERTISED_LISTENERS, LISTENERS, PROTOCOL_MAP};
 use crate::config::listeners::resolvable_host_name;
 
 /// Kafka's port.
@@ -15,17 +16,17 @@ pub(in crate::config) struct ListenerRoles {
     /// `controller.listener.names`.
     controllers: BTreeSet<String>,
     /// `listener.security.protocol.map`.
-    protocols: Option<Property>,
+    protocols: String,
 }
 
 impl ListenerRoles {
-    /// Takes the two keys that assign roles.
+    /// Takes the controllers' names, and notes the protocols.
     pub(super) fn take_from(&mut self, given: &mut Properties) {
         if let Some(names) = given.remove("controller.listener.names") {
             self.controllers = items(&names.value).map(str::to_uppercase).collect();
         }
-        if let Some(protocols) = given.remove("listener.security.protocol.map") {
-            self.protocols = Some(protocols);
+        if let Some(protocols) = given.get(PROTOCOL_MAP) {
+            self.protocols = protocols.value.to_uppercase();
         }
     }
 
@@ -51,22 +52,15 @@ impl ListenerRoles {
         listeners.collect::<Vec<_>>().join(",")
     }
 
-    /// A problem for each listener of a list whose security protocol is not PLAINTEXT.
-    pub(in crate::config) fn problems(&self, list: &str) -> Vec<String> {
-        let Some(Property { name: key, value: map }) = &self.protocols else { return Vec::new() };
-        let is_secured = |listener: &&str| {
-            items(map).filter_map(|pair| pair.split_once(':')).any(|(name, protocol)| {
-                name.trim().eq_ignore_ascii_case(listener) && !protocol.trim().eq_ignore_ascii_case("PLAINTEXT")
-            })
-        };
-        let names = items(list).map(|listener| listener.split_once("://").map_or("PLAINTEXT", |(name, _)| name));
-        let problem = |name| {
-            format!(
-                "{key}: listener {name} requires TLS or SASL, but pillion's listeners use plain text; map it to \
-                 PLAINTEXT if it may be open to everyone who can reach it"
-            )
-        };
-        names.filter(is_secured).map(problem).collect()
+    /// Whether a key has the prefix of a controller's listener.
+    pub(super) fn is_for_controller(&self, key: &str) -> bool {
+        listener_of(key).is_some_and(|name| self.controllers.contains(&name.to_uppercase()))
+    }
+
+    /// Whether a controller's listener uses TLS or SASL.
+    pub(in crate::config) fn has_secured_controller(&self) -> bool {
+        let mut pairs = items(&self.protocols).filter_map(|pair| pair.split_once(':'));
+        pairs.any(|(name, protocol)| self.controllers.contains(name.trim()) && protocol.trim() != "PLAINTEXT")
     }
 }
 

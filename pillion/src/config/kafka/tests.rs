@@ -78,13 +78,8 @@ fn older_keys_are_translated() {
 #[test]
 fn a_protection_that_pillion_cannot_enforce_is_refused_with_the_reason() {
     for (line, word) in [
-        ("ssl.keystore.location=/k", "plain text"),
-        ("ssl.client.auth=required", "plain text"),
-        ("sasl.enabled.mechanisms=PLAIN", "plain text"),
-        ("listener.name.internal.ssl.keystore.location=/k", "plain text"),
-        ("authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "authorizer"),
-        ("super.users=User:admin", "authorizer"),
-        ("allow.everyone.if.no.acl.found=false", "authorizer"),
+        ("ssl.ca.location=/k", "no such TLS"),
+        ("delegation.token.secret.key=k", "delegation tokens"),
         ("confluent.authorizer.access.rule.providers=CONFLUENT", "authorizer"),
         ("create.topic.policy.class.name=a.B", "plug-ins"),
         ("confluent.value.schema.validation=true", "plug-ins"),
@@ -96,9 +91,6 @@ fn a_protection_that_pillion_cannot_enforce_is_refused_with_the_reason() {
         ("remote.log.storage.system.enable=TRUE", "tiered"),
         ("zookeeper.connect=z:2181", "KRaft"),
         ("process.roles=controller", "controller"),
-        ("security.inter.broker.protocol=SSL", "plain text"),
-        ("listeners=INTERNAL://:9092\nlistener.security.protocol.map=INTERNAL:SASL_SSL", "plain text"),
-        ("listeners=Internal://:9092\nlistener.security.protocol.map=internal : ssl", "plain text"),
     ] {
         let problems = translated(&format!("process.roles=broker\n{line}\n")).problems;
         assert!(problems.len() == 1 && problems[0].contains(word), "{line}: {problems:?}");

@@ -56,7 +56,7 @@ pub(crate) fn variable(name: &str) -> Variable {
         return Variable::Key(key.name);
     }
     // Group names of capital letters or with hyphens cannot be told here.
-    let spelt = name.strip_prefix("PILLION_").unwrap_or_default().to_lowercase().replace('_', ".");
+    let spelt = super::listeners::of_variable(name.strip_prefix("PILLION_").unwrap_or_default());
     if let Some((key, _)) = find(&spelt) {
         return Variable::Key(key);
     }

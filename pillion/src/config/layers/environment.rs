@@ -5,6 +5,7 @@ use std::ffi::OsString;
 use super::{Layers, Origin, Setting};
 use crate::config::kafka::environment::{OWN_DATA_DIRECTORY, Variables};
 use crate::config::keys::{self, ADVERTISED_LISTENERS, KAFKA_ENVIRONMENT, LISTENERS, LOG_DIRS, Variable};
+use crate::config::security;
 
 /// The configuration file of the default command of pillion's image.
 const IMAGE_FILE: &str = "/etc/pillion/pillion.toml";
@@ -50,6 +51,7 @@ impl Layers {
     /// because any layer may set `kafka.environment`.
     pub(crate) fn add_kafka_environment(&mut self, variables: &[(String, String)]) {
         let variables = Variables::of(variables);
+        let has_image = self.said.plain.get(KAFKA_ENVIRONMENT).is_some_and(|setting| setting.value == "true");
         match self.said.plain.get(KAFKA_ENVIRONMENT) {
             None => self.warnings.extend(variables.unread_warning()),
             Some(setting) => match setting.value.parse() {
@@ -60,14 +62,23 @@ impl Layers {
                 }
             },
         }
+        if has_image || self.has_kafka_file {
+            let implied = variables.implied(&security::protocols(&self.said.plain)).find(has_image);
+            self.problems.extend(implied.problems);
+            for (key, property) in implied.settings {
+                if !self.has(&key) && !self.said.of_broker.contains_key(key.as_str()) {
+                    self.add_of_kafka(&key, property.value, Origin::Environment(property.name));
+                }
+            }
+        }
     }
 
     fn apply_kafka_variables(&mut self, variables: &Variables) {
         let (translation, topics) = variables.translate(&mut self.listener_roles);
         for (key, property) in translation.settings {
             let origin = self.said.plain.get(key.as_str()).map(|setting| &setting.origin);
-            if !matches!(origin, Some(Origin::Environment(_) | Origin::Flag(_))) {
-                self.add(&key, property.value, Origin::Environment(property.name));
+            if keys::listeners::is_shared(&key) || !matches!(origin, Some(Origin::Environment(_) | Origin::Flag(_))) {
+                self.add_of_kafka(&key, property.value, Origin::Environment(property.name));
             }
         }
         self.problems.extend(translation.problems);

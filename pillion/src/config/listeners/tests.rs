@@ -56,8 +56,6 @@ fn what_is_not_a_listener_says_why() {
         ("localhost", "expected HOST:PORT"),
         ("localhost:99999", "expected HOST:PORT"),
         ("plain://localhost:1", "may contain only A-Z"),
-        ("SSL://localhost:1", "not supported"),
-        ("SASL_SSL://localhost:1", "not supported"),
         ("A://localhost:1,A://localhost:2", "A is listed twice"),
         ("", "expected at least one listener"),
         ("localhost:1=broker:0", "cannot be advertised"),

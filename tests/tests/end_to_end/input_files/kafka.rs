@@ -38,12 +38,12 @@ async fn values_at_the_ends_of_kafkas_ranges_and_placeholders_are_accepted() {
 }
 
 #[tokio::test]
-async fn a_secured_listener_is_refused_whichever_layer_defines_it() {
+async fn a_secured_listener_needs_its_settings_whichever_layer_defines_it() {
     let files = &[("server.properties", &b"listener.security.protocol.map=CLIENT:SASL_SSL"[..])];
     let run = Run { files, ..Run::default() };
-    run.config(&["--listener", "CLIENT://127.0.0.1:1"]).await.fails_with(&["listener CLIENT requires TLS or SASL"]);
+    run.config(&["--listener", "CLIENT://127.0.0.1:1"]).await.fails_with(&["cannot be secured"]);
     let run = Run { files, variables: &[("KAFKA_ADVERTISED_LISTENERS", "CLIENT://kafka:1")], ..Run::default() };
-    run.config(&ENABLED).await.fails_with(&["listener CLIENT requires TLS or SASL"]);
+    run.config(&ENABLED).await.fails_with(&["cannot be secured"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
