@@ -14,11 +14,12 @@ use crate::connection::{Connector, Pool};
 use crate::consumer::{Consumer, ConsumerConfig};
 use crate::coordinator::Coordinators;
 use crate::error::ClientError;
-use crate::group::{self, GroupConfig, GroupConsumer, GroupError, TopicPartition};
+use crate::group::{self, GroupConfig, GroupConsumer, GroupError, GroupProtocol, TopicPartition};
 use crate::metadata::{Broker, Metadata, Refresher};
 use crate::options::ClientOptions;
 use crate::producer::{Producer, ProducerConfig};
 use crate::security::SecurityConfig;
+use crate::share::ShareConsumer;
 use crate::transaction::{TransactionError, TransactionalConfig, TransactionalProducer};
 
 /// A client's settings, named as Kafka's own.
@@ -228,7 +229,36 @@ impl Client {
     /// # Errors
     /// [`GroupError::Configuration`].
     pub fn group_consumer(&self, config: GroupConfig) -> Result<GroupConsumer, GroupError> {
-        GroupConsumer::start(self.shared.clone(), config)
+        self.group_consumer_with(config, GroupProtocol::Classic)
+    }
+
+    /// [`Client::group_consumer`] with a choice of the rebalance protocol.
+    ///
+    /// # Errors
+    /// [`GroupError::Configuration`].
+    pub fn group_consumer_with(
+        &self,
+        config: GroupConfig,
+        protocol: GroupProtocol,
+    ) -> Result<GroupConsumer, GroupError> {
+        GroupConsumer::start(self.shared.clone(), config, protocol)
+    }
+
+    /// A new member of a share group (KIP-932), which joins at once. The start position and the isolation level are
+    /// settings of the group, so `config.isolation_level` is not used.
+    ///
+    /// # Errors
+    /// [`GroupError::Configuration`].
+    pub fn share_consumer(
+        &self,
+        group_id: &str,
+        topics: Vec<String>,
+        config: ConsumerConfig,
+    ) -> Result<ShareConsumer, GroupError> {
+        ShareConsumer::start(
+            self.shared.clone(),
+            GroupConfig { consumer: config, ..GroupConfig::new(group_id, topics) },
+        )
     }
 
     /// Commits offsets for a group, as a member or from outside ([`GroupMetadata::outside`]); brokers refuse the latter

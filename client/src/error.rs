@@ -115,6 +115,14 @@ pub enum ClientError {
 }
 
 impl ClientError {
+    /// Turns a response's error code into a result.
+    pub(crate) fn check(api: &'static str, code: i16, message: Option<String>) -> Result<(), Self> {
+        match ErrorCode::from_code(code) {
+            ErrorCode::None => Ok(()),
+            code => Err(Self::Broker { api, code, message }),
+        }
+    }
+
     /// Whether it will stay so until someone changes the client's settings, or the cluster's: a certificate, a
     /// password, a protocol, an address that is none.
     #[must_use]

@@ -28,6 +28,7 @@ mod offsets;
 mod options;
 mod producer;
 mod security;
+mod share;
 mod transaction;
 
 pub use admin::{
@@ -40,13 +41,14 @@ pub use admin::{
     GroupOutcome, LogDirectory, NewTopic, PartitionDescription, Reconciliation, ResourceConfigs, TopicDescription,
     TopicListing, TopicOutcome,
 };
+pub use admin::{GroupSetting, ShareOffset};
 pub use client::{Client, ClientConfig};
 pub use committed::{CommittedOffset, GroupMetadata};
 pub use connection::{AuthenticationError, ConnectionError, TlsAdvice};
 pub use consumer::{Assignment, ConsumedRecord, Consumer, ConsumerConfig, ConsumerLimits, IsolationLevel};
 pub use counting::{RecordCount, RecordCounter, RecordOffsets, TailStart};
 pub use error::ClientError;
-pub use group::{Assignor, GroupConfig, GroupConsumer, GroupError, OffsetReset, Polled, TopicPartition};
+pub use group::{Assignor, GroupConfig, GroupConsumer, GroupError, GroupProtocol, OffsetReset, Polled, TopicPartition};
 pub use offsets::{ListedOffset, Offset};
 pub use options::ClientOptions;
 pub use pillion_wire::ErrorCode;
@@ -55,6 +57,7 @@ pub use producer::{
     Acks, Delivered, DeliveryHandle, ProduceError, Producer, ProducerConfig, ProducerRecord, Watch, murmur2,
 };
 pub use security::{CertificateError, SaslMechanism, ScramError, SecurityConfig, SecurityError, SecurityProtocol};
+pub use share::{Acknowledgement, AcquiredRecord, ShareConsumer};
 pub use transaction::{
     AbortCause, Transaction, TransactionError, TransactionErrorClass, TransactionOutcome, TransactionalConfig,
     TransactionalProducer,

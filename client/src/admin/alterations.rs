@@ -24,8 +24,15 @@ impl Admin {
         resource: ConfigResource,
         changes: Vec<ConfigChange>,
     ) -> Result<(), AdminError> {
+        self.alter_resource(wire_resource(&resource), changes).await
+    }
+
+    pub(super) async fn alter_resource(
+        &self,
+        (resource_type, resource_name, route): (i8, String, Route),
+        changes: Vec<ConfigChange>,
+    ) -> Result<(), AdminError> {
         const API: &str = "IncrementalAlterConfigs";
-        let (resource_type, resource_name, route) = wire_resource(&resource);
         let configs = changes.into_iter().map(alterable).collect();
         let asked = AlterConfigsResource { resource_type, resource_name: resource_name.clone(), configs };
         let request = IncrementalAlterConfigsRequest { resources: vec![asked], validate_only: false };

@@ -213,7 +213,7 @@ pub struct GroupDescription {
     pub coordinator: i32,
     /// Its members.
     pub members: Vec<GroupMember>,
-    /// Where a group of the newer protocol (KIP-848) is; `None` for a classic one.
+    /// The epochs of a consumer (KIP-848) or share group; `None` for a classic one.
     pub epochs: Option<GroupEpochs>,
 }
 

@@ -43,12 +43,12 @@ impl Admin {
         Ok(groups)
     }
 
-    /// A group's state and members, of the classic protocol or the newer one (KIP-848). One that nobody knows is
+    /// A group's state and members, for a classic, consumer (KIP-848) or share group. One that nobody knows is
     /// described as dead by brokers before Kafka 4.
     ///
     /// # Errors
-    /// [`AdminError::Refused`]: GROUP_ID_NOT_FOUND for a group that is not there or of another kind, as one for shared
-    /// reading; [`AdminError::Client`] when the coordinator did not answer.
+    /// [`AdminError::Refused`]: GROUP_ID_NOT_FOUND for a group that is not there or of another kind, such as a
+    /// streams group; [`AdminError::Client`] when the coordinator did not answer.
     pub async fn describe_group(&self, group_id: &str) -> Result<GroupDescription, AdminError> {
         let is_unknown = |error: &AdminError| error.error_code() == Some(ErrorCode::GroupIdNotFound);
         let classic = self.describe_classic_group(group_id).await;
@@ -61,10 +61,14 @@ impl Admin {
             return classic;
         }
         match self.describe_consumer_group(group_id).await {
+            Ok(Some(group)) => return Ok(group),
+            Err(error) if !is_unknown(&error) => return Err(error),
+            Ok(None) | Err(_) => {}
+        }
+        match self.describe_share_group(group_id).await {
             Ok(Some(group)) => Ok(group),
-            Ok(None) => classic,
-            Err(error) if is_unknown(&error) => classic,
-            Err(error) => Err(error),
+            Err(error) if !is_unknown(&error) => Err(error),
+            Ok(None) | Err(_) => classic,
         }
     }
 

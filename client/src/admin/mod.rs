@@ -7,8 +7,10 @@ mod configs;
 mod consumer_groups;
 mod description;
 mod error;
+mod group_settings;
 mod groups;
 mod quotas;
+mod share_groups;
 mod topics;
 mod users;
 
@@ -24,7 +26,9 @@ pub use description::{
     PartitionDescription, Reconciliation, ResourceConfigs, TopicDescription, TopicListing, TopicOutcome,
 };
 pub use error::AdminError;
+pub use group_settings::GroupSetting;
 pub use quotas::{ClientQuotas, QuotaEntity};
+pub use share_groups::ShareOffset;
 pub use users::{ScramMechanism, ScramUser};
 
 use crate::client::ClientShared;

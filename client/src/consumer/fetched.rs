@@ -22,26 +22,26 @@ const HEADER_OVERHEAD_BYTES: usize = 128;
 
 /// A reader's place in a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Position {
+pub(crate) struct Position {
     /// The next record's offset, or less where records are missing.
-    pub(super) offset: i64,
+    pub(crate) offset: i64,
     /// The leader epoch of the batch read last; −1 when unknown.
-    pub(super) last_epoch: i32,
+    pub(crate) last_epoch: i32,
 }
 
 /// A record with what its batch says of it.
 #[derive(Debug)]
-pub(super) struct FetchedRecord {
-    pub(super) record: Record,
-    pub(super) leader_epoch: i32,
-    pub(super) timestamp_type: TimestampType,
+pub(crate) struct FetchedRecord {
+    pub(crate) record: Record,
+    pub(crate) leader_epoch: i32,
+    pub(crate) timestamp_type: TimestampType,
     /// An estimate of its memory in bytes.
-    pub(super) bytes: usize,
+    pub(crate) bytes: usize,
 }
 
 /// Batches fetched and not read yet.
 #[derive(Debug)]
-pub(super) struct Fetched {
+pub(crate) struct Fetched {
     batches: Bytes,
     /// Aborted transactions whose first record has not been met, by that record's offset.
     aborted: VecDeque<AbortedTransaction>,
@@ -57,7 +57,7 @@ pub(super) struct Fetched {
 
 impl Fetched {
     /// What was fetched; `aborted` is `None` when uncommitted records are wanted, too.
-    pub(super) fn new(batches: Bytes, aborted: Option<Vec<AbortedTransaction>>) -> Self {
+    pub(crate) fn new(batches: Bytes, aborted: Option<Vec<AbortedTransaction>>) -> Self {
         let mut aborted = aborted.unwrap_or_default();
         aborted.sort_unstable_by_key(|transaction| transaction.first_offset);
         let (aborted, aborting) = (aborted.into(), HashSet::new());
@@ -65,7 +65,7 @@ impl Fetched {
     }
 
     /// Removes the first batch that reaches `high_watermark` and all after it. Returns its base offset.
-    pub(super) fn truncate(&mut self, high_watermark: i64) -> Option<i64> {
+    pub(crate) fn truncate(&mut self, high_watermark: i64) -> Option<i64> {
         let mut start = 0;
         while let Ok(header) = BatchHeader::parse(self.batches.get(start..)?) {
             if header.base_offset.saturating_add(header.last_offset_delta.into()) >= high_watermark {
@@ -80,7 +80,7 @@ impl Fetched {
     }
 
     /// Makes the next call of [`Fetched::next`] return `failure`.
-    pub(super) fn fail_next(&mut self, failure: RecordsError) {
+    pub(crate) fn fail_next(&mut self, failure: RecordsError) {
         (self.records, self.failure) = (None, Some(failure));
     }
 
@@ -88,7 +88,7 @@ impl Fetched {
     ///
     /// # Errors
     /// [`RecordsError`] when the next batch or record is damaged or exceeds `limits`; the position stays before it.
-    pub(super) fn next(
+    pub(crate) fn next(
         &mut self,
         position: &mut Position,
         limits: &ConsumerLimits,
@@ -120,12 +120,12 @@ impl Fetched {
     }
 
     /// Whether nothing is left to read.
-    pub(super) fn is_exhausted(&self) -> bool {
+    pub(crate) fn is_exhausted(&self) -> bool {
         self.records.is_none() && self.failure.is_none() && self.whole_batch().is_none()
     }
 
     /// Whether a compressed batch is partly read, so that its decoder holds memory.
-    pub(super) fn is_decompressing(&self) -> bool {
+    pub(crate) fn is_decompressing(&self) -> bool {
         self.records.as_ref().is_some_and(|records| is_compressed(records.header()))
     }
 

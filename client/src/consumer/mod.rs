@@ -26,6 +26,7 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
 pub use config::{Assignment, ConsumedRecord, ConsumerConfig, ConsumerLimits, IsolationLevel};
+pub(crate) use fetched::{Fetched, Position};
 
 use assigned::{Assigned, PollBuffer};
 use fetching::{Fetch, next_answer};

@@ -18,6 +18,18 @@ pub enum OffsetReset {
     None,
 }
 
+/// The rebalance protocol that a member uses (`group.protocol`).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub enum GroupProtocol {
+    /// JoinGroup and SyncGroup: one member computes the assignment.
+    #[default]
+    Classic,
+    /// KIP-848, from Kafka 4.0: the coordinator computes the assignment. It also sets the session timeout and the
+    /// heartbeat interval, so those settings of [`GroupConfig`] and its assignors are not used.
+    Consumer,
+}
+
 /// A group consumer's settings, named as Kafka's own.
 #[derive(Debug, Clone)]
 pub struct GroupConfig {
@@ -64,7 +76,7 @@ impl GroupConfig {
     }
 
     /// What is wrong with it, if anything.
-    pub(super) fn fault(&self) -> Option<&'static str> {
+    pub(crate) fn fault(&self) -> Option<&'static str> {
         if self.group_id.is_empty() {
             Some("group.id is empty; give the group a name")
         } else if self.assignors.is_empty() {

@@ -24,7 +24,7 @@ use super::error::GroupError;
 use crate::coordinator::wants_lookup;
 
 /// A set of partitions that views share.
-pub(super) type Partitions = Arc<BTreeSet<TopicPartition>>;
+pub(crate) type Partitions = Arc<BTreeSet<TopicPartition>>;
 
 /// What has happened.
 #[derive(Debug, Clone)]
@@ -82,20 +82,20 @@ enum Phase {
 
 /// What the caller is to know.
 #[derive(Debug, Clone, Default)]
-pub(super) struct View {
+pub(crate) struct View {
     /// −1 while the member is in no generation.
     pub(super) generation: i32,
-    pub(super) member_id: String,
+    pub(crate) member_id: String,
     /// What the member may read.
-    pub(super) assigned: Partitions,
+    pub(crate) assigned: Partitions,
     /// What it has to let go of first, with the release's number.
     pub(super) release: Option<(u64, Partitions)>,
     /// Whether the member is out until the caller polls.
-    pub(super) out: bool,
+    pub(crate) out: bool,
     /// How often everything was lost without being let go.
     pub(super) losses: u64,
     /// Why the member is out for good.
-    pub(super) failed: Option<GroupError>,
+    pub(crate) failed: Option<GroupError>,
 }
 
 /// A member of a group.

@@ -1,5 +1,6 @@
-//! Consuming as a member of a group, which shares the partitions of its topics out among its members (the classic
-//! protocol; Kafka's Java client and librdkafka understand the same assignors).
+//! Consuming as a member of a group, which shares the partitions of its topics out among its members. With the
+//! classic protocol it uses the same assignors as Kafka's Java client and librdkafka. With KIP-848, `Reconciler` and
+//! `HeartbeatTask` take the places of `Membership` and `Task`.
 //!
 //! ```text
 //! poll ─ records ← Consumer (fetches, positions)
@@ -15,10 +16,12 @@
 mod assignor;
 mod config;
 mod error;
+mod heartbeat;
 mod leading;
 mod machine;
 mod offsets;
 mod protocol;
+mod reconciler;
 mod requests;
 mod task;
 
@@ -26,17 +29,23 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use pillion_wire::ErrorCode;
 use tokio::sync::{mpsc, oneshot, watch};
 
 pub use assignor::{Assignor, TopicPartition};
-pub use config::{GroupConfig, OffsetReset, Polled};
+pub use config::{GroupConfig, GroupProtocol, OffsetReset, Polled};
 pub use error::GroupError;
 
+pub(crate) use heartbeat::{HeartbeatApi, HeartbeatTask};
+pub(crate) use machine::View;
 pub(crate) use offsets::{ask, commit, committed, committed_all};
 pub(crate) use protocol::decode_assignment;
+pub(crate) use reconciler::PartitionId;
+pub(crate) use requests::millis;
+pub(crate) use task::{Command, LastPoll};
 
-use machine::{Partitions, View};
-use task::{Command, LastPoll, Task};
+use machine::Partitions;
+use task::Task;
 
 use crate::client::ClientShared;
 use crate::committed::{CommittedOffset, GroupMetadata};
@@ -65,7 +74,11 @@ pub struct GroupConsumer {
 }
 
 impl GroupConsumer {
-    pub(crate) fn start(client: Arc<ClientShared>, config: GroupConfig) -> Result<Self, GroupError> {
+    pub(crate) fn start(
+        client: Arc<ClientShared>,
+        config: GroupConfig,
+        protocol: GroupProtocol,
+    ) -> Result<Self, GroupError> {
         if let Some(what) = config.fault() {
             return Err(GroupError::Configuration { what });
         }
@@ -73,8 +86,16 @@ impl GroupConsumer {
         let last_poll = Arc::new(LastPoll::now());
         let (commands, received) = mpsc::channel(COMMANDS_MAX);
         let (published, views) = watch::channel(View { generation: -1, ..View::default() });
-        let task = Task::new(client.clone(), config.clone(), last_poll.clone(), received, published);
-        client.connector.tasks.spawn(task.run());
+        match protocol {
+            GroupProtocol::Classic => {
+                let task = Task::new(client.clone(), config.clone(), last_poll.clone(), received, published);
+                client.connector.tasks.spawn(task.run());
+            }
+            GroupProtocol::Consumer => {
+                let task = HeartbeatTask::new(client.clone(), config.clone(), HeartbeatApi::Consumer);
+                client.connector.tasks.spawn(task.run(last_poll.clone(), received, published));
+            }
+        }
         Ok(Self {
             consumer: Consumer::new(client.clone(), config.consumer.clone()),
             client,
@@ -146,8 +167,7 @@ impl GroupConsumer {
     /// # Errors
     /// As [`GroupConsumer::commit`].
     pub async fn commit_offsets(&self, offsets: Vec<CommittedOffset>) -> Result<(), GroupError> {
-        let wait = self.client.config.request_timeout;
-        commit(&self.client, &self.metadata(), &offsets, wait).await
+        commit_as_member(&self.client, self.metadata(), self.views.clone(), self.losses, &offsets).await
     }
 
     /// As [`GroupConsumer::commit`], beside the caller: what is to be committed is settled now, the outcome comes with
@@ -155,8 +175,9 @@ impl GroupConsumer {
     pub fn commit_later(&self) -> oneshot::Receiver<Result<(), GroupError>> {
         let (sender, receiver) = oneshot::channel();
         let (client, group, offsets) = (self.client.clone(), self.metadata(), self.positions());
+        let (views, losses) = (self.views.clone(), self.losses);
         self.client.connector.tasks.spawn(async move {
-            let outcome = commit(&client, &group, &offsets, client.config.request_timeout).await;
+            let outcome = commit_as_member(&client, group, views, losses, &offsets).await;
             if let Err(error) = &outcome {
                 tracing::debug!(error = error as &dyn std::error::Error, "offsets were not committed");
             }
@@ -359,6 +380,29 @@ impl GroupConsumer {
 
     fn ended(&self) -> GroupError {
         self.views.borrow().failed.clone().unwrap_or_else(|| ClientError::Closed.into())
+    }
+}
+
+/// Commits, and retries if a heartbeat has raised the member's epoch in the meantime (KIP-848). `losses` is the number
+/// of losses that the caller knows of; after another one, the partitions may belong to other members.
+async fn commit_as_member(
+    client: &ClientShared,
+    mut group: GroupMetadata,
+    mut views: watch::Receiver<View>,
+    losses: u64,
+    offsets: &[CommittedOffset],
+) -> Result<(), GroupError> {
+    let deadline = Instant::now() + client.config.request_timeout;
+    loop {
+        let outcome = commit(client, &group, offsets, deadline.saturating_duration_since(Instant::now())).await;
+        if !matches!(outcome, Err(GroupError::NotOfGeneration { code: ErrorCode::StaleMemberEpoch })) {
+            return outcome;
+        }
+        let changed = views.wait_for(|view| view.generation != group.generation_id || view.losses != losses);
+        match tokio::time::timeout_at(deadline.into(), changed).await {
+            Ok(Ok(view)) if view.losses == losses && view.generation > 0 => group.generation_id = view.generation,
+            _ => return outcome,
+        }
     }
 }
 

@@ -32,7 +32,7 @@ pub(crate) async fn commit(
     let code = |response: &<OffsetCommitRequest as Request>::Response| requests::commit_failure(response);
     match ask(client, &group.group_id, build, code, wait).await? {
         Ok(_) => Ok(()),
-        Err(code @ (ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration)) => {
+        Err(code @ (ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration | ErrorCode::StaleMemberEpoch)) => {
             Err(GroupError::NotOfGeneration { code })
         }
         Err(ErrorCode::FencedInstanceId) => Err(GroupError::InstanceFenced),

@@ -169,6 +169,6 @@ fn check(code: i16) -> Result<(), ErrorCode> {
 }
 
 /// Milliseconds on the wire.
-pub(super) fn millis(duration: Duration) -> i32 {
+pub(crate) fn millis(duration: Duration) -> i32 {
     i32::try_from(duration.as_millis()).unwrap_or(i32::MAX)
 }

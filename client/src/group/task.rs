@@ -25,12 +25,12 @@ use crate::coordinator::CoordinatorKind;
 use crate::error::ClientError;
 
 /// A leave is tried for no longer than this: the session timeout does the same in the end.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Room a coordinator gets beyond the rebalance timeout to answer a join.
 const JOIN_GRACE: Duration = Duration::from_secs(5);
 
 /// What the caller tells the task.
-pub(super) enum Command {
+pub(crate) enum Command {
     Subscribed(Vec<String>),
     Released(u64),
     /// It polls again after it was taken out.
@@ -40,23 +40,23 @@ pub(super) enum Command {
 
 /// When the caller polled last.
 #[derive(Debug)]
-pub(super) struct LastPoll(Mutex<Instant>);
+pub(crate) struct LastPoll(Mutex<Instant>);
 
 impl LastPoll {
-    pub(super) fn now() -> Self {
+    pub(crate) fn now() -> Self {
         Self(Mutex::new(Instant::now()))
     }
 
-    pub(super) fn note(&self) {
+    pub(crate) fn note(&self) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
     }
 
-    fn elapsed(&self) -> Duration {
+    pub(super) fn elapsed(&self) -> Duration {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).elapsed()
     }
 }
 
-type Pending<T> = Option<Pin<Box<dyn Future<Output = T> + Send>>>;
+pub(super) type Pending<T> = Option<Pin<Box<dyn Future<Output = T> + Send>>>;
 
 /// What came of a join or sync.
 struct Answered {
@@ -391,7 +391,7 @@ fn failed(error: ClientError, refused: impl FnOnce(ErrorCode) -> Event) -> Event
 }
 
 /// What is under way, when it is done; never when nothing is.
-async fn ready<T>(under_way: &mut Pending<T>) -> T {
+pub(super) async fn ready<T>(under_way: &mut Pending<T>) -> T {
     match under_way {
         Some(future) => future.await,
         None => pending().await,
