@@ -9,14 +9,15 @@ mod limits;
 mod member;
 mod printing;
 mod range;
+mod share;
 mod waiting;
 
 use std::io::IsTerminal;
 use std::time::Duration;
 
 use anyhow::Result;
-use clap::Args;
-use pillion_client::{Client, GroupConfig, IsolationLevel, OffsetReset};
+use clap::{Args, ValueEnum};
+use pillion_client::{Client, GroupConfig, GroupProtocol, IsolationLevel, OffsetReset};
 use tokio_util::sync::CancellationToken;
 
 pub(super) use self::document::{json as record_document, write_pretty};
@@ -28,10 +29,14 @@ use self::filter::Filter;
 use self::format::Format;
 use self::printing::{Printer, Style};
 use self::range::{Start, Stop};
+use self::share::{Outcome, Share};
 use super::cluster::ClusterFlags;
 use super::duration;
 use super::process::{self, Kind};
 use crate::signals;
+
+/// The broker chooses the records of a share group's member, and a filter would acknowledge records that nobody has seen.
+const NOT_FOR_SHARE_GROUPS: [&str; 7] = ["group", "partitions", "from", "to", "keys", "headers", "read_committed"];
 
 /// Print the records of topics
 #[derive(Debug, Args)]
@@ -44,6 +49,7 @@ Examples:
   pillion consume orders --from 2026-01-31T12:00:00Z --to 2026-01-31T13:00:00Z
   pillion consume orders --key 42 --header type=OrderPlaced --pretty
   pillion consume orders --group billing                join a group and commit what is printed
+  pillion consume jobs --share-group workers            join a share group and accept what is printed
   pillion consume orders --wait -n 1 --json             wait for the topic, then print one record
   pillion consume orders -f '%p %o %k %h %s\\n'
 
@@ -68,13 +74,28 @@ pub(super) struct Arguments {
     /// Exit after this many records
     #[arg(short = 'n', long, value_name = "COUNT")]
     count: Option<u64>,
-    /// Exit at the end that each partition had when the command started; the same as --to end
+    /// Exit at the end that each partition had when the command started; the same as --to end. With
+    /// --share-group, exit once no record has been available for a second
     #[arg(short, long, conflicts_with = "to")]
     exit_at_end: bool,
     /// Join this consumer group, resume at its committed offsets, and commit what is printed. --from start or end
     /// applies to partitions without a committed offset
     #[arg(short = 'G', long, value_name = "GROUP", conflicts_with_all = ["partitions", "to"])]
     group: Option<String>,
+    /// Rebalance protocol of --group (group.protocol); the default is classic
+    #[arg(long, value_name = "PROTOCOL", requires = "group", conflicts_with_all = ["share_group", "partitions", "to"])]
+    group_protocol: Option<Protocol>,
+    /// Join this share group and acknowledge each record after it is printed. The start position and isolation level
+    /// are settings of the group (`pillion group config`); by default, a new group reads only new records
+    #[arg(
+        long,
+        value_name = "GROUP",
+        conflicts_with_all = NOT_FOR_SHARE_GROUPS
+    )]
+    share_group: Option<String>,
+    /// How --share-group acknowledges a printed record; the default is accept
+    #[arg(long, value_name = "OUTCOME", requires = "share_group", conflicts_with_all = NOT_FOR_SHARE_GROUPS)]
+    ack: Option<Outcome>,
     #[command(flatten)]
     filter: Filter,
     /// Output format of each record
@@ -104,6 +125,14 @@ pub(super) struct Arguments {
     cluster: ClusterFlags,
 }
 
+#[derive(Debug, Clone, Copy, ValueEnum)]
+enum Protocol {
+    /// Works with every broker, and can also join a group whose members use the consumer protocol
+    Classic,
+    /// KIP-848: the broker assigns the partitions; needs pillion or Kafka 4
+    Consumer,
+}
+
 impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
         process::run(Kind::Tool, async {
@@ -131,9 +160,14 @@ impl Arguments {
             (_, true) => Style::Pretty,
             _ => Style::Format(self.format.clone().escaping(std::io::stdout().is_terminal())),
         };
-        let warns = !self.read_committed && std::io::stderr().is_terminal();
+        let warns = !self.read_committed && self.share_group.is_none() && std::io::stderr().is_terminal();
         let aborted = warns.then(|| AbortedNotice::new(limits::record_counter(client)));
         let mut printer = Printer { style, filter: self.filter.clone(), left: self.count.unwrap_or(u64::MAX), aborted };
+        if let Some(group) = &self.share_group {
+            let outcome = self.ack.unwrap_or(Outcome::Accept);
+            let share = Share { group, topics: &self.topics, config, outcome, exits_when_idle: self.exit_at_end };
+            return share::read(client, share, &mut printer, stop).await;
+        }
         if let Some(group) = &self.group {
             let offset_reset = match self.from {
                 Start::Beginning => OffsetReset::Earliest,
@@ -144,7 +178,11 @@ impl Arguments {
             };
             let topics = self.topics.clone();
             let config = GroupConfig { offset_reset, consumer: config, ..GroupConfig::new(group, topics) };
-            return member::read(client, config, self.exit_at_end, &mut printer, stop).await;
+            let protocol = match self.group_protocol {
+                Some(Protocol::Consumer) => GroupProtocol::Consumer,
+                Some(Protocol::Classic) | None => GroupProtocol::Classic,
+            };
+            return member::read(client, config, protocol, self.exit_at_end, &mut printer, stop).await;
         }
         let to = self.to.or(self.exit_at_end.then_some(Stop::End));
         let range = Range { topics: &self.topics, partitions: &self.partitions, from: self.from, to, config };

@@ -1,5 +1,6 @@
-//! `pillion group`: list, describe, reset and delete consumer groups of pillion's broker or of any Kafka cluster.
+//! `pillion group`: list, describe, configure, reset and delete the groups of pillion's broker or of any Kafka cluster.
 
+mod config;
 mod delete;
 mod describe;
 mod lag;
@@ -14,7 +15,7 @@ use super::process::{self, Kind};
 
 pub(super) use lag::{GROUPS_MAX, GroupLag, lag_counter, lag_of};
 
-/// List, describe, reset and delete consumer groups
+/// List, describe, configure, reset and delete consumer groups and share groups
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -22,6 +23,7 @@ Examples:
   pillion group describe billing                                       members, and lag by partition
   pillion group reset-offsets billing --topic orders --to start        preview only
   pillion group reset-offsets billing --topic orders --to start --execute
+  pillion group config workers --set share.auto.offset.reset=earliest
   pillion group delete billing -b kafka-1:9092")]
 pub(super) struct Arguments {
     #[command(subcommand)]
@@ -34,6 +36,7 @@ enum Command {
     List(list::List),
     #[command(visible_alias = "lag", aliases = ["show", "info"])]
     Describe(describe::Describe),
+    Config(config::Config),
     ResetOffsets(reset::ResetOffsets),
     DeleteOffsets(delete::DeleteOffsets),
     #[command(alias = "rm")]
@@ -46,6 +49,7 @@ impl Arguments {
             match self.command {
                 Command::List(list) => list.execute().await,
                 Command::Describe(describe) => describe.execute().await,
+                Command::Config(config) => config.execute().await,
                 Command::ResetOffsets(reset) => reset.execute().await,
                 Command::DeleteOffsets(delete) => delete.execute().await,
                 Command::Delete(delete) => delete.execute().await,

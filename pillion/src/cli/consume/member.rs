@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use pillion_client::{
-    Admin, Client, CommittedOffset, GroupConfig, GroupConsumer, GroupError, IsolationLevel, Polled, TopicPartition,
+    Admin, Client, CommittedOffset, GroupConfig, GroupConsumer, GroupError, GroupProtocol, IsolationLevel, Polled,
+    TopicPartition,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -24,6 +25,7 @@ const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) async fn read(
     client: &Client,
     config: GroupConfig,
+    protocol: GroupProtocol,
     exits_at_end: bool,
     printer: &mut Printer,
     stop: &CancellationToken,
@@ -36,7 +38,7 @@ pub(super) async fn read(
         }
     }
     let mut member = Member {
-        consumer: client.group_consumer(config)?,
+        consumer: client.group_consumer_with(config, protocol)?,
         admin: client.admin(),
         isolation,
         printed: BTreeMap::new(),

@@ -52,7 +52,9 @@ impl Delete {
 #[command(after_help = "\
 Examples:
   pillion group delete-offsets billing --topic orders
-  pillion group delete-offsets billing --topic orders:3")]
+  pillion group delete-offsets billing --topic orders:3
+
+A share group must have no members, and its offsets are deleted for whole topics only.")]
 pub(super) struct DeleteOffsets {
     /// Group name
     group: String,
@@ -71,14 +73,25 @@ impl DeleteOffsets {
         let client = self.cluster.connect().await?;
         let admin = client.admin();
         let lag = offsets_of(&admin, &self.group).await?;
-        let committed = lag.partitions.iter().filter(|one| one.committed.is_some());
+        let is_share_group = lag.group.is_share_group();
+        if is_share_group && self.places.iter().any(|place| !place.partitions.is_empty()) {
+            bail!("a share group's offsets can be deleted only for whole topics; give --topic without partitions");
+        }
+        let committed = lag.partitions.iter().filter(|one| is_share_group || one.committed.is_some());
         let chosen = committed.filter(|one| self.places.iter().any(|place| place.has(&one.topic, one.partition)));
         let partitions: Vec<_> =
             chosen.map(|one| pillion_client::TopicPartition::new(one.topic.clone(), one.partition)).collect();
         if partitions.is_empty() {
             bail!("group {} has no committed offsets for these topics", self.group);
         }
-        admin.delete_group_offsets(&self.group, &partitions).await.map_err(|error| anyhow::anyhow!(advised(&error)))?;
+        let deleted = if is_share_group {
+            let mut topics: Vec<_> = partitions.iter().map(|one| one.topic.clone()).collect();
+            topics.dedup();
+            admin.delete_share_group_offsets(&self.group, topics).await
+        } else {
+            admin.delete_group_offsets(&self.group, &partitions).await
+        };
+        deleted.map_err(|error| anyhow::anyhow!(advised(&error)))?;
         let mut report = Report::new(self.json);
         for one in &partitions {
             let document = json!({
@@ -91,7 +104,7 @@ impl DeleteOffsets {
 }
 
 /// The refusal, and what to do about it.
-fn advised(error: &AdminError) -> String {
+pub(super) fn advised(error: &AdminError) -> String {
     let advice = match error.error_code() {
         Some(ErrorCode::NonEmptyGroup) => "; stop its members first: `pillion group describe` shows them",
         Some(ErrorCode::GroupIdNotFound) => "; `pillion group list` lists the groups",

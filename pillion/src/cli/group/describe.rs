@@ -19,7 +19,9 @@ Examples:
   pillion group describe billing audit --json
 
 LAG is 0 when the group has read every record. Otherwise it is END minus COMMITTED, a difference
-of offsets that includes transaction markers, aborted records and compacted records.")]
+of offsets that includes transaction markers, aborted records and compacted records.
+For a share group, every record before START is finished, and LAG counts the unfinished offsets
+from START to END.")]
 pub(super) struct Describe {
     /// Group names
     #[arg(required = true, value_name = "GROUP")]
@@ -66,12 +68,16 @@ fn write_group(out: &mut impl Write, lag: &GroupLag) -> Result<()> {
     let epochs = epochs.unwrap_or_default();
     writeln!(
         out,
-        "group {}  {}{protocol}  {members}{epochs}  coordinator {}  lag {}",
+        "group {}  {}{protocol}  {members}{epochs}  type {}  coordinator {}  lag {}",
         escaped(&group.group_id),
         escaped(&group.state),
+        escaped(&lag.kind),
         group.coordinator,
         lag.total()
     )?;
+    if group.is_share_group() {
+        return write_share_group(out, lag);
+    }
     if !lag.partitions.is_empty() {
         let mut table = Table::new(["TOPIC", ">PARTITION", ">COMMITTED", ">END", ">LAG", "MEMBER", "HOST"]);
         for one in &lag.partitions {
@@ -93,6 +99,37 @@ fn write_group(out: &mut impl Write, lag: &GroupLag) -> Result<()> {
         group.members.iter().filter(|member| member.assigned.is_empty()).map(|member| escaped(name(member))).collect();
     if !idle.is_empty() {
         writeln!(out, "members without partitions: {}", idle.join(", "))?;
+    }
+    Ok(())
+}
+
+fn write_share_group(out: &mut impl Write, lag: &GroupLag) -> Result<()> {
+    if !lag.partitions.is_empty() {
+        let mut table = Table::new(["TOPIC", ">PARTITION", ">START", ">END", ">LAG", ">MEMBERS"]);
+        for one in &lag.partitions {
+            table.push([
+                one.topic.clone(),
+                one.partition.to_string(),
+                or_dash(one.committed.as_ref().map(|start| start.offset)),
+                or_dash(one.end),
+                or_dash(one.lag()),
+                lag.members_of(one).count().to_string(),
+            ]);
+        }
+        table.write(out)?;
+    }
+    if !lag.group.members.is_empty() {
+        let mut table = Table::new(["MEMBER", "CLIENT", "HOST", ">EPOCH", "ASSIGNED"]);
+        for member in &lag.group.members {
+            table.push([
+                member.member_id.clone(),
+                member.client_id.clone(),
+                member.client_host.clone(),
+                or_dash(member.reconciliation.as_ref().map(|state| state.epoch)),
+                places(&member.assigned),
+            ]);
+        }
+        table.write(out)?;
     }
     Ok(())
 }
@@ -162,20 +199,24 @@ fn document(lag: &GroupLag) -> Value {
         })
     };
     let partition = |one: &PartitionLag| {
+        let offset = one.committed.as_ref().map(|committed| committed.offset);
         json!({
             "topic": one.topic,
             "partition": one.partition,
-            "committedOffset": one.committed.as_ref().map(|committed| committed.offset),
+            "committedOffset": offset.filter(|_| !group.is_share_group()),
+            "startOffset": offset.filter(|_| group.is_share_group()),
             "committedMetadata": one.committed.as_ref().and_then(|committed| committed.metadata.as_deref()),
             "logStartOffset": one.start,
             "endOffset": one.end,
             "lag": one.lag(),
             "member": lag.member_of(one).map(|member| &member.member_id),
+            "members": lag.members_of(one).map(|member| &member.member_id).collect::<Vec<_>>(),
         })
     };
     json!({
         "group": group.group_id,
         "state": group.state,
+        "type": lag.kind,
         "protocolType": group.protocol_type,
         "protocol": group.protocol,
         "coordinator": group.coordinator,

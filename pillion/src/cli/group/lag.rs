@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use anyhow::{Context, Result, bail};
 use pillion_client::{
     Admin, AdminError, Client, CommittedOffset, ErrorCode, GroupDescription, GroupMember, Offset, RecordCounter,
+    ShareOffset,
 };
 
 /// The most groups whose lag one command queries. Each takes several requests.
@@ -14,7 +15,9 @@ pub(crate) const GROUPS_MAX: usize = 200;
 pub(crate) struct GroupLag {
     /// State and members.
     pub(crate) group: GroupDescription,
-    /// Whether its members are told by neither protocol of consumers, as those of a share or streams group.
+    /// `classic`, `consumer`, `share`, or what else the cluster lists it as.
+    pub(crate) kind: String,
+    /// Whether its members cannot be described, as those of a streams group.
     pub(crate) are_members_hidden: bool,
     /// In the order of topics and partitions: all that is committed or assigned.
     pub(crate) partitions: Vec<PartitionLag>,
@@ -26,24 +29,25 @@ pub(crate) struct PartitionLag {
     pub(crate) topic: String,
     /// The partition's number.
     pub(crate) partition: i32,
-    /// What is committed, if anything is.
+    /// The committed offset, or a share group's start offset.
     pub(crate) committed: Option<CommittedOffset>,
     /// The log start offset; `None` when the topic is gone.
     pub(crate) start: Option<i64>,
     /// The high watermark; `None` when the topic is gone.
     pub(crate) end: Option<i64>,
-    /// Whose it is: a place in the group's members.
-    pub(crate) member: Option<usize>,
-    /// Whether only transaction markers and aborted records follow the committed offset.
-    is_caught_up: bool,
+    /// The indexes of the members that read it. Only a share group has several.
+    members: Vec<usize>,
+    /// The lag where it is not a difference of offsets: a share group's, or 0 if only transaction markers and aborted
+    /// records follow the committed offset.
+    known_lag: Option<i64>,
 }
 
 impl PartitionLag {
     /// 0 if no record is left to read, and otherwise the offsets up to the end; `None` when nothing is committed or the
     /// topic is gone.
     pub(crate) fn lag(&self) -> Option<i64> {
-        if self.is_caught_up {
-            return Some(0);
+        if self.known_lag.is_some() {
+            return self.known_lag;
         }
         Some((self.end? - self.committed.as_ref()?.offset).max(0))
     }
@@ -57,7 +61,12 @@ impl GroupLag {
 
     /// A member, if the partition has one.
     pub(crate) fn member_of(&self, partition: &PartitionLag) -> Option<&GroupMember> {
-        self.group.members.get(partition.member?)
+        self.members_of(partition).next()
+    }
+
+    /// All members that read the partition.
+    pub(crate) fn members_of(&self, partition: &PartitionLag) -> impl Iterator<Item = &GroupMember> {
+        partition.members.iter().map(|index| &self.group.members[*index])
     }
 }
 
@@ -72,13 +81,18 @@ pub(crate) fn lag_counter(client: &Client) -> RecordCounter {
 /// As [`offsets_of`].
 pub(crate) async fn lag_of(admin: &Admin, counter: &RecordCounter, group_id: &str) -> Result<GroupLag> {
     let mut lag = offsets_of(admin, group_id).await?;
+    if lag.group.is_share_group() {
+        return Ok(lag);
+    }
     for partitions in lag.partitions.chunk_by_mut(|one, next| one.topic == next.topic) {
         let unread =
             |one: &PartitionLag| Some((one.partition, one.committed.as_ref()?.offset.max(one.start?)..one.end?));
         let ranges: Vec<_> = partitions.iter().filter_map(unread).collect();
         // Without permission to read the topic, the lag stays a difference of offsets.
         let caught_up = counter.caught_up(&partitions[0].topic, &ranges).await.unwrap_or_default();
-        partitions.iter_mut().for_each(|one| one.is_caught_up = caught_up.binary_search(&one.partition).is_ok());
+        for one in partitions.iter_mut().filter(|one| caught_up.binary_search(&one.partition).is_ok()) {
+            one.known_lag = Some(0);
+        }
     }
     Ok(lag)
 }
@@ -89,7 +103,10 @@ pub(crate) async fn lag_of(admin: &Admin, counter: &RecordCounter, group_id: &st
 /// When there is no such group, or the cluster does not respond.
 pub(super) async fn offsets_of(admin: &Admin, group_id: &str) -> Result<GroupLag> {
     let (group, are_members_hidden) = described(admin, group_id).await?;
-    let committed = admin.group_offsets(group_id).await?;
+    let (committed, shared) = match group.is_share_group() {
+        true => (Vec::new(), admin.share_group_offsets(group_id).await?),
+        false => (admin.group_offsets(group_id).await?, Vec::new()),
+    };
     if group.state == "Dead" && group.members.is_empty() && committed.is_empty() {
         bail!("group {group_id} does not exist; `pillion group list` lists the groups");
     }
@@ -100,23 +117,35 @@ pub(super) async fn offsets_of(admin: &Admin, group_id: &str) -> Result<GroupLag
         committed: None,
         start: None,
         end: None,
-        member: None,
-        is_caught_up: false,
+        members: Vec::new(),
+        known_lag: None,
     };
     for offset in committed {
         let place = (offset.topic.clone(), offset.partition);
         let one = found.entry(place).or_insert_with(|| entry(&offset.topic, offset.partition));
         one.committed = Some(offset);
     }
+    for ShareOffset { topic, partition, start_offset, lag, .. } in shared {
+        let committed = start_offset.map(|offset| CommittedOffset {
+            topic: topic.clone(),
+            partition,
+            offset,
+            leader_epoch: -1,
+            metadata: None,
+        });
+        let one = PartitionLag { committed, known_lag: lag, ..entry(&topic, partition) };
+        found.insert((topic, partition), one);
+    }
     for (index, member) in group.members.iter().enumerate() {
         for held in &member.assigned {
             let place = (held.topic.clone(), held.partition);
-            found.entry(place).or_insert_with(|| entry(&held.topic, held.partition)).member = Some(index);
+            found.entry(place).or_insert_with(|| entry(&held.topic, held.partition)).members.push(index);
         }
     }
     let mut partitions: Vec<PartitionLag> = found.into_values().collect();
     add_logs(admin, &mut partitions).await?;
-    Ok(GroupLag { group, are_members_hidden, partitions })
+    let kind = if are_members_hidden { group.protocol.clone() } else { group.kind().to_owned() };
+    Ok(GroupLag { group, kind, are_members_hidden, partitions })
 }
 
 /// State and members; of a group that is none of consumers, what the list of groups tells.

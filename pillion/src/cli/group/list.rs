@@ -9,18 +9,22 @@ use super::lag::{GROUPS_MAX, lag_counter, lag_of};
 use crate::cli::cluster::ClusterFlags;
 use crate::cli::text::{Table, or_dash, write_json};
 
-/// List consumer groups with their state and lag
+/// List groups with their type, state and lag
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   pillion group list
   pillion group list --state stable --state empty --json
+  pillion group list --type share
 
 LAG is the total of `pillion group describe`. It is shown for the first 200 groups.")]
 pub(super) struct List {
     /// List only groups in this state, such as stable or empty; can be repeated
     #[arg(long = "state", value_name = "STATE")]
     states: Vec<String>,
+    /// List only groups of this type: classic, consumer, share or streams; can be repeated
+    #[arg(long = "type", value_name = "TYPE", value_parser = ["classic", "consumer", "share", "streams"], ignore_case = true, hide_possible_values = true)]
+    kinds: Vec<String>,
     /// Print JSON
     #[arg(short = 'J', long)]
     json: bool,
@@ -34,6 +38,11 @@ impl List {
         let mut groups = client.admin().list_groups().await?;
         let is_wanted = |state: &str| self.states.iter().any(|wanted| wanted.eq_ignore_ascii_case(state));
         groups.retain(|group| self.states.is_empty() || is_wanted(&group.state));
+        groups.retain(|group| {
+            // Brokers that report no type have only classic groups.
+            let kind = if group.kind.is_empty() { "classic" } else { &group.kind };
+            self.kinds.is_empty() || self.kinds.iter().any(|wanted| wanted.eq_ignore_ascii_case(kind))
+        });
         let mut stdout = std::io::stdout().lock();
         if self.json {
             write_json(&mut stdout, &Value::from_iter(groups.iter().map(document)))?;

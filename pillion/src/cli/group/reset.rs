@@ -6,11 +6,12 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Result, anyhow, bail};
 use clap::{ArgGroup, Args};
-use pillion_client::{Admin, Client, CommittedOffset, ErrorCode, GroupError, GroupMetadata, Offset};
+use pillion_client::{Admin, Client, CommittedOffset, ErrorCode, GroupError, GroupMetadata, Offset, TopicPartition};
 use serde_json::{Value, json};
 
+use super::delete::advised;
 use super::lag::{GroupLag, offsets_of};
 use super::places::Place;
 use crate::cli::cluster::ClusterFlags;
@@ -19,7 +20,7 @@ use crate::cli::text::{Table, ago, or_dash, write_json};
 
 use plan::{Log, Planned, Target, planned};
 
-/// Change a group's committed offsets; without --execute, only preview the change
+/// Change a group's committed offsets, or a share group's start offsets; without --execute, only preview the change
 #[derive(Debug, Args)]
 #[command(
     group(ArgGroup::new("target").required(true).args(["to", "shift_by", "ago"])),
@@ -33,7 +34,8 @@ Examples:
   pillion group reset-offsets billing --topic orders --ago 2h --execute
 
 A time selects the first record written at or after it. An offset outside a partition's range
-becomes its start or end. Stop the group's members first; an active group cannot be reset."
+becomes its start or end. Stop the group's members first; an active group cannot be reset.
+Resetting a share group also discards its acknowledgements and delivery counts in those partitions."
 )]
 pub(super) struct ResetOffsets {
     /// Group name; the group is created if it does not exist
@@ -53,6 +55,9 @@ pub(super) struct ResetOffsets {
     /// Move to the first record written within this duration, such as 2h
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     ago: Option<Duration>,
+    /// If the group does not exist, create a share group instead of a consumer group
+    #[arg(long)]
+    share: bool,
     /// Commit the new offsets
     #[arg(long)]
     execute: bool,
@@ -80,14 +85,22 @@ impl ResetOffsets {
                 lag.group.state
             );
         }
+        let is_share_group = lag.as_ref().map_or(self.share, |lag| lag.group.is_share_group());
+        if self.share && !is_share_group {
+            bail!("group {} exists and is not a share group; omit --share, or choose another name", self.group);
+        }
         let planned = self.plan(&admin, lag.as_ref()).await?;
         if planned.is_empty() {
             bail!("the group has no committed offsets for these topics, so there is nothing to reset");
         }
-        if self.execute {
+        if self.execute && is_share_group {
+            let offset = |one: &Planned| (TopicPartition::new(&one.topic, one.partition), one.offset);
+            let offsets: Vec<_> = planned.iter().map(offset).collect();
+            admin.alter_share_group_offsets(&self.group, &offsets).await.map_err(|error| anyhow!(advised(&error)))?;
+        } else if self.execute {
             self.commit(&client, &planned).await?;
         }
-        self.write(&planned)
+        self.write(&planned, is_share_group)
     }
 
     /// What there is of the group; `None` when there is none yet.
@@ -158,7 +171,7 @@ impl ResetOffsets {
         }
     }
 
-    fn write(&self, planned: &[Planned]) -> Result<()> {
+    fn write(&self, planned: &[Planned], is_share_group: bool) -> Result<()> {
         let mut stdout = std::io::stdout().lock();
         if self.json {
             let one = |one: &Planned| {
@@ -175,7 +188,8 @@ impl ResetOffsets {
             write_json(&mut stdout, &document)?;
             return Ok(());
         }
-        let mut table = Table::new(["TOPIC", ">PARTITION", ">COMMITTED", ">NEW", "NOTE"]);
+        let current = if is_share_group { ">START" } else { ">COMMITTED" };
+        let mut table = Table::new(["TOPIC", ">PARTITION", current, ">NEW", "NOTE"]);
         for one in planned {
             let note = one.note.unwrap_or_default().to_owned();
             let numbers = (one.partition.to_string(), or_dash(one.current), one.offset.to_string());
