@@ -1,4 +1,4 @@
-// Consumer groups: a list, and one of them with lag over time, partitions and members.
+// Consumer groups and share groups: a list, and one of them with lag over time, partitions and members.
 
 import { Chart } from "./chart.js";
 import { button, readOnly } from "./dialog.js";
@@ -21,6 +21,7 @@ export function groups(query) {
   const total = h("span", { class: "soft" });
   const table = new Table([
     { title: "Group", node: (group) => link(group.name, "group", group.name) },
+    { title: "Type", class: "optional", text: (group) => group.type },
     stateColumn,
     { title: "Members", class: "number", text: (group) => count(group.members) },
     { title: "Topics", class: "number optional", text: (group) => count(group.topics) },
@@ -45,35 +46,55 @@ export function groups(query) {
   return { title: "Groups", element: h("div", {}, heading("Consumer groups"), h("div", { class: "bar" }, search, total), table.element, more.element), update, every: 3_000 };
 }
 
-export function group(name, settings) {
-  const tiles = new Tiles(["State", "Members", "Topics", "Lag"]);
-  const chart = new Chart("Lag (offsets)", ["Lag"], count);
+// The columns depend on the group's type: a share group has start offsets, and several consumers per partition.
+function tablesFor(type) {
+  const isShare = type === "share";
   const partitions = new Table([
     { title: "Topic", node: (one) => link(one.topic, "topic", one.topic) },
     { title: "Partition", class: "number", text: (one) => String(one.partition) },
-    { title: "Committed offset", class: "number optional", text: (one) => count(one.committed) },
+    { title: isShare ? "Start offset" : "Committed offset", class: "number optional", text: (one) => count(isShare ? one.startOffset : one.committed) },
     { title: "End offset", class: "number optional", text: (one) => count(one.end) },
     { title: "Lag (offsets)", class: "number", text: (one) => count(one.lag) },
-    { title: "Consumer", class: "optional", text: (one) => one.reader ?? "–" },
-  ], { key: (one) => `${one.topic}-${one.partition}`, label: "Committed offsets", empty: "The group has no committed offsets." });
+    isShare
+      ? { title: "Consumers", class: "number optional", text: (one) => count(one.readers.length) }
+      : { title: "Consumer", class: "optional", text: (one) => one.readers[0] ?? "–" },
+  ], { key: (one) => `${one.topic}-${one.partition}`, label: isShare ? "Start offsets" : "Committed offsets", empty: `The group has no ${isShare ? "start" : "committed"} offsets.` });
   const members = new Table([
     { title: "Client", text: (member) => member.clientId },
     { title: "Host", text: (member) => member.host },
     { title: "Partitions", class: "number", text: (member) => count(member.assigned.length) },
+    type === "consumer" && { title: "Target partitions", class: "number optional", text: (member) => count(member.target.length) },
+    type === "consumer" && { title: "Protocol", class: "optional", text: (member) => (member.speaksClassic ? "classic" : "consumer") },
+    type !== "classic" && { title: "Epoch", class: "number optional", text: (member) => count(member.epoch) },
     { title: "Member ID", class: "mono optional", text: (member) => member.instanceId ?? member.id },
-  ], { key: (member) => member.id, label: "Members", empty: "The group has no active members." });
+  ].filter(Boolean), { key: (member) => member.id, label: "Members", empty: "The group has no active members." });
+  return { type, partitions, members };
+}
+
+export function group(name, settings) {
+  const tiles = new Tiles(["State", "Members", "Topics", "Lag"]);
+  const chart = new Chart("Lag (offsets)", ["Lag"], count);
+  let tables = tablesFor("classic");
   let topicNames = [];
   const reset = button("Reset offsets", () => openResetForm(name, topicNames));
   reset.disabled = true;
   const element = h("div", {}, heading(name, { parent: link("Consumer groups", "groups"), actions: settings.allowWrites ? reset : readOnly() }), tiles.element, h("div", { class: "charts" }, chart.element),
-    h("h2", {}, "Offsets"), partitions.element, h("h2", {}, "Members"), members.element);
+    h("h2", {}, "Offsets"), tables.partitions.element, h("h2", {}, "Members"), tables.members.element);
   const own = [];
 
   async function update() {
     const [seen, samples] = await Promise.all([fetchJson("api/group", { name }), fetchJson("api/history")]);
-    const reader = new Map(seen.members.flatMap((member) => member.assigned.map((partition) => [partition, member.clientId])));
+    if (seen.type !== tables.type) {
+      const before = tables;
+      tables = tablesFor(seen.type);
+      for (const table of ["partitions", "members"]) before[table].element.replaceWith(tables[table].element);
+    }
+    const readers = new Map();
+    for (const member of seen.members) {
+      for (const partition of member.assigned) readers.set(partition, [...(readers.get(partition) ?? []), member.clientId]);
+    }
     const rows = seen.topics.flatMap((topic) => topic.partitions.map((one) =>
-      ({ ...one, topic: topic.name, reader: reader.get(`${topic.name}-${one.partition}`) })));
+      ({ ...one, topic: topic.name, readers: readers.get(`${topic.name}-${one.partition}`) ?? [] })));
     const lag = rows.reduce((sum, one) => sum + (one.lag ?? 0), 0);
     own.push([Date.now(), lag]);
     if (own.length > 1_000) own.shift();
@@ -82,10 +103,10 @@ export function group(name, settings) {
     chart.update([...kept.map((sample) => [sample.atMs, sample.groupLag[name]]), ...own]);
     topicNames = seen.topics.map((topic) => topic.name);
     reset.disabled = topicNames.length === 0;
-    partitions.update(rows);
-    members.update(seen.members);
-    tiles.set("State", seen.state, seen.protocol, kinds[seen.state] ?? "");
-    tiles.set("Members", count(seen.memberCount));
+    tables.partitions.update(rows);
+    tables.members.update(seen.members);
+    tiles.set("State", seen.state, [`${seen.type} group`, seen.protocol].filter(Boolean).join(", "), kinds[seen.state] ?? "");
+    tiles.set("Members", count(seen.memberCount), seen.epoch === null ? "" : `epoch ${seen.epoch}, assignment epoch ${seen.assignmentEpoch}`);
     tiles.set("Topics", count(seen.topics.length));
     tiles.set("Lag", count(lag), "offsets, all partitions");
   }

@@ -1,4 +1,4 @@
-//! Consumer groups: a list, and one of them with its members and its lag.
+//! Consumer groups and share groups: a list, and one of them with its members and its lag.
 
 use std::collections::HashMap;
 use std::ops::ControlFlow;
@@ -8,9 +8,9 @@ use axum::Extension;
 use axum::extract::{Query, State};
 use axum::response::Response;
 use pillion_broker::BrokerObserver;
-use pillion_client::{CommittedOffset, Offset};
+use pillion_client::{CommittedOffset, GroupMember, Offset, ShareOffset, TopicPartition};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::error::ApiError;
@@ -47,6 +47,8 @@ pub(super) async fn list(
                 json!({
                     "name": group.group_id,
                     "state": group.state,
+                    // Brokers that report no type have only classic groups.
+                    "type": if group.kind.is_empty() { "classic" } else { &group.kind },
                     "protocolType": group.protocol_type,
                     "members": null,
                     "topics": null,
@@ -61,19 +63,21 @@ pub(super) async fn list(
 
 /// A page of the groups of the broker in this process, and the number of matches.
 fn own_page(broker: &BrokerObserver, page: &Page, mut rows: Rows) -> Result<(usize, Rows), ApiError> {
-    let total = broker.visit_groups(&page.filter(), page.skip, TOPICS_OF_GROUP, &mut |group, protocol_type| {
-        if rows.len() == page.limit() {
-            return ControlFlow::Break(());
-        }
-        rows.push(&json!({
-            "name": group.name,
-            "state": group.state,
-            "protocolType": protocol_type,
-            "members": group.members,
-            "topics": group.topics.len(),
-            "lag": group.topics.iter().map(|topic| topic.lag).sum::<u64>(),
-        }))
-    });
+    let total =
+        broker.visit_typed_groups(&page.filter(), page.skip, TOPICS_OF_GROUP, &mut |group, protocol_type, kind| {
+            if rows.len() == page.limit() {
+                return ControlFlow::Break(());
+            }
+            rows.push(&json!({
+                "name": group.name,
+                "state": group.state,
+                "type": kind,
+                "protocolType": protocol_type,
+                "members": group.members,
+                "topics": group.topics.len(),
+                "lag": group.topics.iter().map(|topic| topic.lag).sum::<u64>(),
+            }))
+        });
     Ok((total.ok_or_else(ApiError::stopped)?, rows))
 }
 
@@ -86,29 +90,70 @@ pub(super) async fn describe(
     let admin = api.cluster.get().await?.admin();
     let mut group = admin.describe_group(&asked.name).await?;
     let (member_count, bytes_max) = (group.members.len(), memory.bytes() / 10);
-    let members = std::mem::take(&mut group.members).into_iter().take(SHOWN_MAX).map(|member| {
-        let assigned = member.assigned.iter().take(SHOWN_MAX);
-        json!({
-            "id": member.member_id,
-            "instanceId": member.instance_id,
-            "clientId": member.client_id,
-            "host": member.client_host,
-            "assigned": assigned.map(|one| format!("{}-{}", one.topic, one.partition)).collect::<Vec<_>>(),
-        })
-    });
+    let members = std::mem::take(&mut group.members).into_iter().take(SHOWN_MAX).map(|member| member_json(&member));
     let members = Rows::new(bytes_max).filled(members);
-    let committed = admin.group_offsets(&asked.name).await?;
-    if group.state == "Dead" && committed.is_empty() {
-        return Err(ApiError::missing("the consumer group does not exist"));
-    }
+    let topics = if group.is_share_group() {
+        share_topics(&api, &admin.share_group_offsets(&asked.name).await?, bytes_max).await
+    } else {
+        let committed = admin.group_offsets(&asked.name).await?;
+        if group.state == "Dead" && committed.is_empty() {
+            return Err(ApiError::missing("the consumer group does not exist"));
+        }
+        topics(&api, &memory, committed, bytes_max).await
+    };
     let summary = json!({
         "name": group.group_id,
         "state": group.state,
+        "type": group.kind(),
+        "epoch": group.epochs.map(|epochs| epochs.group),
+        "assignmentEpoch": group.epochs.map(|epochs| epochs.assignment),
         "protocol": group.protocol,
         "protocolType": group.protocol_type,
         "memberCount": member_count,
     });
-    Ok(respond(summary, [("members", members), ("topics", topics(&api, &memory, committed, bytes_max).await)]))
+    Ok(respond(summary, [("members", members), ("topics", topics)]))
+}
+
+fn member_json(member: &GroupMember) -> Value {
+    let names = |partitions: &[TopicPartition]| -> Vec<_> {
+        partitions.iter().take(SHOWN_MAX).map(ToString::to_string).collect()
+    };
+    let state = member.reconciliation.as_ref();
+    json!({
+        "id": member.member_id,
+        "instanceId": member.instance_id,
+        "clientId": member.client_id,
+        "host": member.client_host,
+        "assigned": names(&member.assigned),
+        "epoch": state.map(|state| state.epoch),
+        "target": state.map(|state| names(&state.target)),
+        "speaksClassic": state.and_then(|state| state.speaks_classic),
+    })
+}
+
+/// A share group's start offsets and lag by topic.
+async fn share_topics(api: &Api, offsets: &[ShareOffset], bytes_max: usize) -> Rows {
+    let mut topics = Rows::new(bytes_max);
+    for offsets in offsets.chunk_by(|one, other| one.topic == other.topic).take(SHOWN_MAX) {
+        let ends = list_offsets(api, &offsets[0].topic, Offset::Latest).await;
+        let partitions = offsets.iter().map(|one| {
+            let (start, end) = (one.start_offset, ends.get(&one.partition));
+            let lag = one.lag.or_else(|| Some(end?.saturating_sub(start?).max(0)));
+            json!({ "partition": one.partition, "committed": null, "startOffset": start, "end": end, "lag": lag })
+        });
+        let partitions = Rows::new(bytes_max).filled(partitions);
+        if topics.push_nested(&json!({ "name": offsets[0].topic }), "partitions", partitions).is_break() {
+            break;
+        }
+    }
+    topics
+}
+
+/// A topic's offsets by partition; none if they cannot be listed.
+async fn list_offsets(api: &Api, topic: &str, offset: Offset) -> HashMap<i32, i64> {
+    let Ok(client) = api.cluster.for_topic(topic).await else { return HashMap::new() };
+    let listed = client.admin().list_offsets_seen(topic, offset).await.unwrap_or_default();
+    listed.iter().filter_map(|one| Some((one.partition, one.offset?))).collect()
 }
 
 /// Handles `/api/topic/groups`: the groups that have committed offsets in a topic.
@@ -140,13 +185,19 @@ async fn of_remote_topic(api: &Api, memory: &Reservation, topic: &str, mut rows:
     groups.shrink_to_fit();
     let deadline = Instant::now() + PROBE_TIME_MAX;
     for group in groups.iter().take_while(|_| Instant::now() < deadline) {
-        let Ok(mut committed) = admin.group_offsets(&group.group_id).await else { continue };
+        let lags: Vec<Option<i64>> = if group.kind == "share" {
+            let Ok(offsets) = admin.share_group_offsets(&group.group_id).await else { continue };
+            offsets.iter().filter(|one| one.topic == topic).map(|one| one.lag).collect()
+        } else {
+            let Ok(mut committed) = admin.group_offsets(&group.group_id).await else { continue };
+            committed.retain(|one| one.topic == topic);
+            positions(api, memory, &committed, deadline).await.into_iter().map(|(_, lag)| lag).collect()
+        };
         unchecked -= 1;
-        committed.retain(|one| one.topic == topic);
-        if committed.is_empty() {
+        if lags.is_empty() {
             continue;
         }
-        let lag: Option<i64> = positions(api, memory, &committed, deadline).await.iter().map(|(_, lag)| *lag).sum();
+        let lag: Option<i64> = lags.into_iter().sum();
         if rows.push(&json!({ "name": group.group_id, "state": group.state, "members": null, "lag": lag })).is_break() {
             break;
         }
@@ -181,13 +232,10 @@ async fn positions(
     offsets: &[CommittedOffset],
     deadline: Instant,
 ) -> Vec<(Option<i64>, Option<i64>)> {
-    let topic = offsets.first().map_or("", |first| &first.topic);
+    let Some(topic) = offsets.first().map(|first| first.topic.as_str()) else { return Vec::new() };
     let Ok(client) = api.cluster.for_topic(topic).await else { return vec![(None, None); offsets.len()] };
-    let list = async |offset| -> HashMap<i32, i64> {
-        let listed = client.admin().list_offsets_seen(topic, offset).await.unwrap_or_default();
-        listed.iter().filter_map(|one| Some((one.partition, one.offset?))).collect()
-    };
-    let (starts, ends) = (list(Offset::Earliest).await, list(Offset::Latest).await);
+    let starts = list_offsets(api, topic, Offset::Earliest).await;
+    let ends = list_offsets(api, topic, Offset::Latest).await;
     let unread: Vec<_> = offsets
         .iter()
         .filter_map(|one| {

@@ -1,4 +1,5 @@
-//! Resets a consumer group's offsets in one topic. The guard admits the request only with `ui.allow.writes`.
+//! Resets a group's committed offsets, or a share group's start offsets, in one topic. The guard admits the request
+//! only with `ui.allow.writes`.
 
 use std::collections::HashMap;
 
@@ -6,7 +7,9 @@ use axum::Extension;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
-use pillion_client::{Admin, CommittedOffset, ErrorCode, GroupError, GroupMetadata, ListedOffset, Offset};
+use pillion_client::{
+    Admin, Client, CommittedOffset, ErrorCode, GroupError, GroupMetadata, ListedOffset, Offset, TopicPartition,
+};
 use serde::Deserialize;
 use serde_json::json;
 
@@ -48,29 +51,52 @@ pub(super) async fn reset(
 ) -> Result<Response, ApiError> {
     let client = api.cluster.for_topic(&reset.topic).await?;
     let admin = client.admin();
-    match admin.describe_group(&reset.group).await?.state.as_str() {
+    let group = admin.describe_group(&reset.group).await?;
+    match group.state.as_str() {
         "Empty" => {}
         "Dead" => return Err(ApiError::missing("the consumer group does not exist")),
         _ => return Err(has_members()),
     }
-    let committed = admin.group_offsets(&reset.group).await?.into_iter().filter(|one| one.topic == reset.topic);
-    let committed: HashMap<i32, i64> = committed.map(|one| (one.partition, one.offset)).collect();
+    let committed: HashMap<i32, i64> = if group.is_share_group() {
+        let starts = admin.share_group_offsets(&reset.group).await?.into_iter().filter(|one| one.topic == reset.topic);
+        starts.filter_map(|one| Some((one.partition, one.start_offset?))).collect()
+    } else {
+        let committed = admin.group_offsets(&reset.group).await?.into_iter().filter(|one| one.topic == reset.topic);
+        committed.map(|one| (one.partition, one.offset)).collect()
+    };
     let offsets = plan(&admin, &reset).await?;
     let rows = Rows::new(memory.bytes() / 8).filled(offsets.iter().map(
         |new| json!({ "partition": new.partition, "committed": committed.get(&new.partition), "offset": new.offset }),
     ));
     if !reset.dry_run {
-        client.commit_offsets(&GroupMetadata::outside(&reset.group), offsets).await.map_err(|error| match error {
-            GroupError::NotOfGeneration { code } | GroupError::NotCommitted { code }
-                if matches!(code, ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) =>
-            {
-                has_members()
-            }
-            other => ApiError::upstream(&other),
-        })?;
+        if group.is_share_group() {
+            set_start_offsets(&admin, &reset.group, offsets).await?;
+        } else {
+            commit(&client, &reset.group, offsets).await?;
+        }
         tracing::info!(group = reset.group, topic = reset.topic, "reset a group's offsets from the console");
     }
     Ok(respond(json!({ "executed": !reset.dry_run }), [("partitions", rows)]))
+}
+
+async fn commit(client: &Client, group: &str, offsets: Vec<CommittedOffset>) -> Result<(), ApiError> {
+    client.commit_offsets(&GroupMetadata::outside(group), offsets).await.map_err(|error| match error {
+        GroupError::NotOfGeneration { code } | GroupError::NotCommitted { code }
+            if matches!(code, ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) =>
+        {
+            has_members()
+        }
+        other => ApiError::upstream(&other),
+    })
+}
+
+async fn set_start_offsets(admin: &Admin, group: &str, offsets: Vec<CommittedOffset>) -> Result<(), ApiError> {
+    let offsets: Vec<_> =
+        offsets.into_iter().map(|one| (TopicPartition::new(one.topic, one.partition), one.offset)).collect();
+    admin.alter_share_group_offsets(group, &offsets).await.map_err(|error| match error.error_code() {
+        Some(ErrorCode::NonEmptyGroup) => has_members(),
+        _ => error.into(),
+    })
 }
 
 /// The offsets to commit.

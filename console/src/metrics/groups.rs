@@ -1,11 +1,19 @@
-//! Consumer groups: members, and lag by topic.
+//! Consumer groups and share groups: type, members, and lag by topic.
 
 use pillion_broker::BrokerSnapshot;
 
 use crate::exposition::{Exposition, Kind};
 
-/// Writes the groups' numbers.
-pub(super) fn write(exposition: &mut Exposition, seen: &BrokerSnapshot) {
+/// Writes the groups' numbers. `types` has an entry for each group.
+pub(super) fn write(exposition: &mut Exposition, seen: &BrokerSnapshot, types: &[&str]) {
+    let mut info = exposition.family(
+        Kind::Gauge,
+        "pillion_group_info",
+        "Always 1. The type label is classic, consumer (KIP-848) or share.",
+    );
+    for (group, group_type) in seen.groups.iter().zip(types) {
+        info.series(&[("group", &group.name), ("type", group_type)], 1);
+    }
     let mut members =
         exposition.family(Kind::Gauge, "pillion_group_members", "Number of members in the consumer group.");
     for group in &seen.groups {
@@ -15,7 +23,8 @@ pub(super) fn write(exposition: &mut Exposition, seen: &BrokerSnapshot) {
         Kind::Gauge,
         "pillion_group_lag_records",
         "Consumer lag as a difference of offsets, summed over the topic's partitions. Trailing transaction markers and \
-         aborted records are excluded, so a group that has read everything has lag 0.",
+         aborted records are excluded, so a group that has read everything has lag 0. For a share group, the \
+         offsets that are not finished yet.",
     );
     for group in &seen.groups {
         for topic in &group.topics {

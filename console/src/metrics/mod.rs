@@ -47,20 +47,22 @@ pub(crate) async fn serve(
     }
 }
 
-/// A snapshot with the first topics and groups whose series fit into `bytes`. Groups may take two fifths.
-fn snapshot(broker: &BrokerObserver, bytes: usize) -> Option<BrokerSnapshot> {
+/// A snapshot with the first topics and groups whose series fit into `bytes`. Groups may take two fifths. The
+/// groups' types are returned in the same order.
+fn snapshot(broker: &BrokerObserver, bytes: usize) -> Option<(BrokerSnapshot, Vec<&'static str>)> {
     let mut seen = broker.snapshot(TOTALS)?;
-    let mut used = 0;
-    broker.visit_groups(&|_| true, 0, LIMITS.topics_of_group, &mut |group, _| {
+    let (mut used, mut group_types) = (0, Vec::new());
+    broker.visit_typed_groups(&|_| true, 0, LIMITS.topics_of_group, &mut |group, _, group_type| {
         // Escaping may double a group's name.
         let series = SERIES_BYTES + 2 * group.name.len();
         let lags: usize = group.topics.iter().map(|topic| series + SERIES_BYTES + 2 * topic.topic.len()).sum();
-        let after = used + series + group.name.len() + lags;
+        let after = used + 2 * series + group.name.len() + lags;
         if after > bytes / 5 * 2 || seen.groups.len() == LIMITS.groups {
             return ControlFlow::Break(());
         }
         used = after;
         seen.groups.push(group);
+        group_types.push(group_type);
         ControlFlow::Continue(())
     })?;
     broker.visit_topics(&|_| true, 0, &mut |topic| {
@@ -71,7 +73,7 @@ fn snapshot(broker: &BrokerObserver, bytes: usize) -> Option<BrokerSnapshot> {
         seen.topics.push(topic);
         ControlFlow::Continue(())
     })?;
-    Some(seen)
+    Some((seen, group_types))
 }
 
 fn scrape(watched: &Watched, bytes: usize) -> String {
@@ -91,10 +93,10 @@ fn scrape(watched: &Watched, bytes: usize) -> String {
         "Log lines that were dropped because standard error did not accept them.",
         dropped_log_lines(),
     );
-    if let Some(seen) = watched.broker().and_then(|broker| snapshot(&broker, bytes)) {
+    if let Some((seen, group_types)) = watched.broker().and_then(|broker| snapshot(&broker, bytes)) {
         broker::write(&mut exposition, &seen);
         topics::write(&mut exposition, &seen);
-        groups::write(&mut exposition, &seen);
+        groups::write(&mut exposition, &seen, &group_types);
     }
     connectors::write(&mut exposition, &watched.connectors());
     process::write(&mut exposition);

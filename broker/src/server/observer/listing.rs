@@ -36,6 +36,19 @@ impl BrokerObserver {
         topics_of_group: usize,
         visit: &mut dyn FnMut(GroupSnapshot, &str) -> ControlFlow<()>,
     ) -> Option<usize> {
+        self.visit_typed_groups(is_wanted, skip, topics_of_group, &mut |group, protocol_type, _| {
+            visit(group, protocol_type)
+        })
+    }
+
+    /// As [`BrokerObserver::visit_groups`], with the group's type as a third argument: `classic`, `consumer` or `share`.
+    pub fn visit_typed_groups(
+        &self,
+        is_wanted: &dyn Fn(&str) -> bool,
+        skip: usize,
+        topics_of_group: usize,
+        visit: &mut dyn FnMut(GroupSnapshot, &str, &'static str) -> ControlFlow<()>,
+    ) -> Option<usize> {
         let state = self.state.upgrade()?;
         let (mut groups, topics) = (sorted_groups(&state), state.topics.snapshot());
         groups.retain(|(_, group)| is_wanted(&group.group_id) && self.visibility.shows_group(&group.group_id));
@@ -43,7 +56,7 @@ impl BrokerObserver {
             let seen = group_snapshot(shard, group, &topics, topics_of_group);
             seen.map_or(ControlFlow::Continue(()), |mut seen| {
                 self.visibility.hide_topics_of(&mut seen);
-                visit(seen, &group.protocol_type)
+                visit(seen, &group.protocol_type, group.group_type.name())
             })
         });
         Some(groups.len())
