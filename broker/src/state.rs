@@ -29,6 +29,7 @@ use crate::metrics::Metrics;
 use crate::partition::{Partition, PartitionShared};
 use crate::security::authentication::Authentication;
 use crate::security::authorizer::Authorizer;
+use crate::security::quotas::Quotas;
 use crate::spans::BrokerSpans;
 use crate::storage::log::{Log, LogConfig, LogError};
 
@@ -61,6 +62,8 @@ pub(crate) struct BrokerState {
     pub(crate) authorizer: Option<Arc<Authorizer>>,
     /// The listeners' security settings, and the SCRAM credentials.
     pub(crate) authentication: Authentication,
+    /// The client quotas and their usage.
+    pub(crate) quotas: Arc<Quotas>,
     /// Spans of produced batches.
     pub(crate) spans: BrokerSpans,
     /// What is counted.
@@ -154,6 +157,7 @@ impl BrokerState {
             .authorization
             .is_enabled()
             .then(|| Arc::new(Authorizer::new(&config.authorization, memory.stored.clone())));
+        let quotas = Arc::new(Quotas::new(&config.authorization, memory.stored.clone()));
         let group_configs = Arc::new(GroupConfigs::new(&config, memory.stored.clone()));
         let cluster =
             Arc::new(BrokerCluster { topics: Arc::clone(&topics), group_configs: Arc::clone(&group_configs) });
@@ -184,6 +188,7 @@ impl BrokerState {
             group_configs,
             transactions,
             authorizer,
+            quotas,
             spans,
             metrics,
             topic_changes,

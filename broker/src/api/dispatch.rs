@@ -19,6 +19,7 @@ use tokio::time::Instant;
 
 use crate::api::handlers;
 use crate::api::network::session::Session;
+use crate::api::network::throttle::Throttle;
 use crate::api::network::{Frame, MemoryShare, Responder};
 use crate::config::MemoryBudget;
 use crate::security::{Access, Denied, Operation, Resource};
@@ -42,6 +43,19 @@ pub(crate) struct Api {
     pub(crate) served: RangeInclusive<i16>,
     flexible_from: i16,
     handle: fn(Call) -> Result<Flow, DecodeError>,
+}
+
+impl Api {
+    /// The quotas that apply to a request of `bytes` bytes.
+    pub(crate) fn throttle(
+        &self,
+        broker: &BrokerState,
+        session: &Session,
+        header: &RequestHeader,
+        bytes: usize,
+    ) -> Option<Box<Throttle>> {
+        Throttle::of(&broker.quotas, &session.principal, header, header.api_version >= self.flexible_from, bytes)
+    }
 }
 
 macro_rules! api {
@@ -111,6 +125,7 @@ pub(crate) static APIS: &[Api] = &[
     api!(ListPartitionReassignmentsRequest, handlers::list_partition_reassignments::handle),
     api!(OffsetDeleteRequest, handlers::offset_delete::handle),
     api!(DescribeClientQuotasRequest, handlers::describe_client_quotas::handle),
+    api!(AlterClientQuotasRequest, handlers::alter_client_quotas::handle),
     api!(DescribeUserScramCredentialsRequest, handlers::describe_user_scram_credentials::handle),
     api!(AlterUserScramCredentialsRequest, handlers::alter_user_scram_credentials::handle),
     api!(DescribeQuorumRequest, handlers::describe_quorum::handle),
@@ -309,11 +324,17 @@ pub(crate) fn dispatch(
         }
         return Err(DispatchError::UnsupportedVersion { api: api.name, version });
     };
-    let responder = responder();
+    let throttle = api.throttle(broker, session, &header, frame.bytes.len());
+    let timed = throttle.as_ref().map(|throttle| (Arc::clone(throttle.meter()), Instant::now()));
+    let responder = responder().with_throttle(throttle);
     let (broker, resources, session) = (Arc::clone(broker), Arc::clone(resources), session.clone());
     let call = Call { broker, resources, session, responder, header, body, _memory: frame.memory };
     let has_budget = call.broker.limits.requests.is_some();
-    (api.handle)(call).map_err(|source| match source {
+    let flow = (api.handle)(call);
+    if let Some((meter, began)) = timed {
+        meter.record_time(began.elapsed());
+    }
+    flow.map_err(|source| match source {
         DecodeError::TooLarge if has_budget => DispatchError::TooManyElements(api.name),
         source => DispatchError::Body { api: api.name, version, source },
     })

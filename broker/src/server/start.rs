@@ -341,6 +341,7 @@ fn open(
     let identity = (directory.cluster_id().to_owned(), directory.directory_id());
     let mut state = BrokerState::new(config, settings, identity, catalogue, shared);
     state.group_configs.load(&state.catalogue, &state.config).map_err(failed)?;
+    state.quotas.load(&state.catalogue).map_err(failed)?;
     Authorizer::load(state.authorizer.as_deref(), &state.catalogue).map_err(failed)?;
     state.topics.add(opened);
     if !clean {

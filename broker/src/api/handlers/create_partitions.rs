@@ -12,16 +12,19 @@ use pillion_wire::messages::create_partitions::{
 use pillion_wire::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 
 use super::alter_partition_reassignments::check_replicas;
-use super::blocking;
 use super::config_resources::{Refusal, coded, once, times_named};
 use super::create_topics::PARTITIONS_MAX;
+use super::{blocking, mutation_quota};
 use crate::api::dispatch::{Call, Flow};
 use crate::security::{Operation, Resource};
-use crate::state::{BrokerState, TopicChangeError, TopicRefusal};
+use crate::state::{TopicChangeError, TopicRefusal};
 use crate::storage::in_words;
 
+/// The first version that knows THROTTLING_QUOTA_EXCEEDED.
+const QUOTA_ERROR_SINCE: i16 = 3;
+
 /// Adds the partitions and answers once that is durable.
-pub(crate) fn handle(call: Call, request: CreatePartitionsRequest) -> Flow {
+pub(crate) fn handle(mut call: Call, request: CreatePartitionsRequest) -> Flow {
     blocking(move || {
         let named = times_named(request.topics.iter().map(|topic| topic.name.clone()));
         let is_too_large = partitions_wanted(&call, &request.topics) > PARTITIONS_MAX;
@@ -34,7 +37,7 @@ pub(crate) fn handle(call: Call, request: CreatePartitionsRequest) -> Flow {
                         format!("one request can add at most {PARTITIONS_MAX} partitions"),
                     ));
                 }
-                add(&call.broker, &topic, request.validate_only)
+                add(&mut call, &topic, request.validate_only)
             });
             let (error_code, error_message) = coded(outcome);
             CreatePartitionsTopicResult { name: topic.name, error_code, error_message }
@@ -55,7 +58,8 @@ fn partitions_wanted(call: &Call, topics: &[CreatePartitionsTopic]) -> i64 {
     topics.map(|(topic, count)| (i64::from(count) - topic.partitions.len() as i64).max(0)).sum()
 }
 
-fn add(broker: &BrokerState, asked: &CreatePartitionsTopic, validate_only: bool) -> Result<(), Refusal> {
+fn add(call: &mut Call, asked: &CreatePartitionsTopic, validate_only: bool) -> Result<(), Refusal> {
+    let broker = &call.broker;
     let Some(topic) = broker.topics.by_name(&asked.name) else {
         return Err((ErrorCode::UnknownTopicOrPartition, "topic does not exist".to_owned()));
     };
@@ -79,6 +83,7 @@ fn add(broker: &BrokerState, asked: &CreatePartitionsTopic, validate_only: bool)
     if validate_only {
         return Ok(());
     }
+    mutation_quota::charge(&mut call.responder, QUOTA_ERROR_SINCE, (count - held) as usize)?;
     broker.add_partitions(&asked.name, count).map_err(|error| match &error {
         TopicRefusal::Change(TopicChangeError::Exists(_)) => (ErrorCode::InvalidPartitions, error.to_string()),
         TopicRefusal::Limit(_) => (ErrorCode::PolicyViolation, error.to_string()),

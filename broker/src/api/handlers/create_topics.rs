@@ -12,9 +12,9 @@ use pillion_wire::messages::create_topics::{
 use pillion_wire::messages::{CreateTopicsRequest, CreateTopicsResponse};
 
 use super::alter_partition_reassignments::check_replicas;
-use super::blocking;
 use super::config_resources::{Refusal, once, times_named};
 use super::describe_configs::Inherited;
+use super::{blocking, mutation_quota};
 use crate::api::dispatch::{Call, Flow};
 use crate::config::topic::TopicConfig;
 use crate::security::{Access, Operation, Resource};
@@ -27,6 +27,8 @@ use crate::storage::names::is_reserved;
 pub(super) const PARTITIONS_MAX: i64 = 10_000;
 /// DescribeConfigs' and this API's number for "set on the topic".
 const SOURCE_TOPIC: i8 = 1;
+/// The first version that knows THROTTLING_QUOTA_EXCEEDED.
+const QUOTA_ERROR_SINCE: i16 = 6;
 /// The encoded settings of one topic in the response.
 const DESCRIPTION_BYTES: usize = 2 << 10;
 
@@ -38,7 +40,7 @@ pub(crate) fn handle(mut call: Call, request: CreateTopicsRequest) -> Flow {
     call.responder.charge(request.topics.len() * DESCRIPTION_BYTES);
     blocking(move || {
         let (access, version) = (call.access(), call.version());
-        let outcomes = create(&call, &access, request);
+        let outcomes = create(&mut call, &access, request);
         let inherited = Inherited::all(&call.broker);
         let result = |(result, config): Outcome| match config {
             Some(_) if !access.is_allowed_quietly(Operation::DescribeConfigs, Resource::Topic(&result.name)) => {
@@ -51,7 +53,7 @@ pub(crate) fn handle(mut call: Call, request: CreateTopicsRequest) -> Flow {
     })
 }
 
-fn create(call: &Call, access: &Access, request: CreateTopicsRequest) -> Vec<Outcome> {
+fn create(call: &mut Call, access: &Access, request: CreateTopicsRequest) -> Vec<Outcome> {
     let broker = &*call.broker;
     let named = times_named(request.topics.iter().map(|topic| topic.name.clone()));
     let is_too_large = partitions_wanted(broker, &request) > PARTITIONS_MAX;
@@ -68,7 +70,11 @@ fn create(call: &Call, access: &Access, request: CreateTopicsRequest) -> Vec<Out
                     let message = format!("one request can create at most {PARTITIONS_MAX} partitions");
                     return Err((ErrorCode::PolicyViolation, message));
                 }
-                check(broker, &mut admission, topic)
+                let spec = check(broker, &mut admission, topic)?;
+                if !request.validate_only {
+                    mutation_quota::charge(&mut call.responder, QUOTA_ERROR_SINCE, spec.partitions as usize)?;
+                }
+                Ok(spec)
             });
             match checked {
                 Ok(spec) => {

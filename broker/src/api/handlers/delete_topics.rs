@@ -11,21 +11,23 @@ use pillion_wire::messages::delete_topics::{DeletableTopicResult, DeleteTopicSta
 use pillion_wire::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 use uuid::Uuid;
 
-use super::blocking;
 use super::config_resources::{Refusal, coded, once, times_named};
+use super::{blocking, mutation_quota};
 use crate::api::dispatch::{Call, Flow};
 use crate::metadata::catalogue::{Topic, TopicsSnapshot};
 use crate::security::{Access, Operation, Resource};
-use crate::state::BrokerState;
 use crate::storage::in_words;
 
+/// The first version that knows THROTTLING_QUOTA_EXCEEDED.
+const QUOTA_ERROR_SINCE: i16 = 5;
+
 /// Deletes the topics and answers once that is durable.
-pub(crate) fn handle(call: Call, mut request: DeleteTopicsRequest) -> Flow {
+pub(crate) fn handle(mut call: Call, mut request: DeleteTopicsRequest) -> Flow {
     let named = request.topic_names.drain(..).map(|name| DeleteTopicState { name: Some(name), ..Default::default() });
     request.topics.extend(named);
     blocking(move || {
         let responses = match call.broker.config.delete_topics {
-            true => delete_all(&call.broker, &call.access(), &request.topics),
+            true => delete_all(&mut call, &request.topics),
             false => request.topics.into_iter().map(|topic| disabled(topic, call.version())).collect(),
         };
         call.answer(&DeleteTopicsResponse { throttle_time_ms: 0, responses });
@@ -43,8 +45,8 @@ fn disabled(topic: DeleteTopicState, version: i16) -> DeletableTopicResult {
 /// A topic as it was asked for, or, where there is one, as it is.
 type Key = (Option<String>, Uuid);
 
-fn delete_all(broker: &BrokerState, access: &Access, asked: &[DeleteTopicState]) -> Vec<DeletableTopicResult> {
-    let topics = broker.topics.snapshot();
+fn delete_all(call: &mut Call, asked: &[DeleteTopicState]) -> Vec<DeletableTopicResult> {
+    let (topics, access) = (call.broker.topics.snapshot(), &call.access());
     let found: Vec<_> = asked.iter().map(|asked| find(&topics, access, asked)).collect();
     let key = |(asked, found): (&DeleteTopicState, &Result<Arc<Topic>, Refusal>)| match found {
         Ok(topic) => (Some(topic.name.to_string()), topic.id),
@@ -55,7 +57,7 @@ fn delete_all(broker: &BrokerState, access: &Access, asked: &[DeleteTopicState])
     let mut seen = HashSet::new();
     let each = keys.into_iter().zip(found).filter(|(key, _)| seen.insert(key.clone()));
     let result = |(key, found): (Key, Result<Arc<Topic>, Refusal>)| {
-        let outcome = once(&named, &key).and_then(|()| delete(broker, &*found?));
+        let outcome = once(&named, &key).and_then(|()| delete(call, &*found?));
         let (error_code, error_message) = coded(outcome);
         let (name, topic_id) = key;
         DeletableTopicResult { name, topic_id, error_code, error_message }
@@ -91,11 +93,12 @@ fn find(topics: &TopicsSnapshot, access: &Access, asked: &DeleteTopicState) -> R
     Ok(Arc::clone(topic))
 }
 
-fn delete(broker: &BrokerState, topic: &Topic) -> Result<(), Refusal> {
+fn delete(call: &mut Call, topic: &Topic) -> Result<(), Refusal> {
     if topic.is_internal() {
         return Err((ErrorCode::InvalidRequest, "an internal topic cannot be deleted".to_owned()));
     }
-    broker.delete_topic(&topic.name).map_err(|error| {
+    mutation_quota::charge(&mut call.responder, QUOTA_ERROR_SINCE, topic.partitions.len())?;
+    call.broker.delete_topic(&topic.name).map_err(|error| {
         tracing::warn!(topic = %topic.name, error = in_words(&error), "cannot delete a topic");
         ((&error).into(), in_words(&error))
     })

@@ -1,38 +1,66 @@
-//! DescribeClientQuotas (48), versions 0 to 1: what clients are held to: nothing, for there are no quotas.
+//! DescribeClientQuotas (48), versions 0 to 1: the entities that a filter matches, with their quotas.
 //!
 //! Filters are checked as Kafka checks them, so that a wrong one is not taken for an empty answer.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
 use pillion_wire::ErrorCode;
-use pillion_wire::messages::describe_client_quotas::ComponentData;
+use pillion_wire::messages::describe_client_quotas::{ComponentData, EntityData, EntryData, ValueData};
 use pillion_wire::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
 
+use super::{off_the_loop, waiting};
 use crate::api::dispatch::{Call, Flow};
+use crate::security::quotas::{ENTITY_TYPES, Entity, Name, Values};
 use crate::security::{Operation, Resource};
 
 const EXACT: i8 = 0;
 const DEFAULT: i8 = 1;
 const ANY: i8 = 2;
 const ADDRESS: &str = "ip";
-const ENTITY_TYPES: [&str; 3] = ["user", "client-id", ADDRESS];
 
-/// Answers.
+/// Responds from a blocking thread, because there can be many entities.
 pub(crate) fn handle(call: Call, request: DescribeClientQuotasRequest) -> Flow {
-    let response = match call
-        .authorize(Operation::DescribeConfigs, Resource::Cluster)
-        .map_err(Into::into)
-        .and_then(|()| check(&request.components))
-    {
-        Ok(()) => DescribeClientQuotasResponse { entries: Some(Vec::new()), ..DescribeClientQuotasResponse::default() },
-        Err((code, message)) => DescribeClientQuotasResponse {
-            error_code: code.code(),
-            error_message: Some(message),
+    let authorized = call.authorize(Operation::DescribeConfigs, Resource::Cluster).map_err(Into::into);
+    if let Err((code, message)) = authorized.and_then(|()| check(&request.components)) {
+        let (error_code, error_message) = (code.code(), Some(message));
+        return call.answer(&DescribeClientQuotasResponse {
+            throttle_time_ms: 0,
+            error_code,
+            error_message,
             entries: None,
-            ..DescribeClientQuotasResponse::default()
-        },
+        });
+    }
+    waiting(async move {
+        let resources = Arc::clone(&call.resources);
+        let _permit = resources.accounts.large_responses.acquire().await;
+        off_the_loop(move || {
+            let table = call.broker.quotas.snapshot();
+            let entries = table.iter().filter(|(entity, _)| matches(&request, entity)).map(entry).collect();
+            call.answer(&DescribeClientQuotasResponse { entries: Some(entries), ..Default::default() });
+        })
+        .await;
+    })
+}
+
+/// A strict filter matches only entities that have no other types than those that it names.
+fn matches(filter: &DescribeClientQuotasRequest, entity: &Entity) -> bool {
+    entity.0.iter().enumerate().all(|(place, name)| {
+        match filter.components.iter().find(|component| component.entity_type == ENTITY_TYPES[place]) {
+            Some(component) if component.match_type == ANY => *name != Name::Absent,
+            Some(component) => *name == Name::new(place, component.r#match.as_deref()),
+            None => !filter.strict || *name == Name::Absent,
+        }
+    })
+}
+
+fn entry((entity, values): &(Entity, Values)) -> EntryData {
+    let part = |(entity_type, name): (&str, Option<&str>)| EntityData {
+        entity_type: entity_type.to_owned(),
+        entity_name: name.map(str::to_owned),
     };
-    call.answer(&response)
+    let values = values.entries().map(|(key, value)| ValueData { key: key.to_owned(), value });
+    EntryData { entity: entity.parts().map(part).collect(), values: values.collect() }
 }
 
 fn check(components: &[ComponentData]) -> Result<(), (ErrorCode, String)> {

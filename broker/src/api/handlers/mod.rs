@@ -3,6 +3,7 @@
 mod acl_requests;
 pub(crate) mod add_offsets_to_txn;
 pub(crate) mod add_partitions_to_txn;
+pub(crate) mod alter_client_quotas;
 pub(crate) mod alter_configs;
 pub(crate) mod alter_partition_reassignments;
 pub(crate) mod alter_replica_log_dirs;
@@ -54,6 +55,7 @@ pub(crate) mod list_partition_reassignments;
 pub(crate) mod list_transactions;
 mod member_heartbeat;
 pub(crate) mod metadata;
+mod mutation_quota;
 pub(crate) mod offset_commit;
 pub(crate) mod offset_delete;
 pub(crate) mod offset_fetch;

@@ -11,6 +11,7 @@ mod responder;
 pub(crate) mod response_queue;
 mod scratch;
 pub(crate) mod session;
+pub(crate) mod throttle;
 pub(crate) mod tls;
 
 pub(crate) use accounts::RequestAccounts;

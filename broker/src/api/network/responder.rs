@@ -9,6 +9,7 @@ use pillion_wire::{ApiMessage, Chunk, Codec, EncodeError, Writer, frame};
 
 use super::produce_collector::PartitionSlot;
 use super::response_queue::{Part, ResponseQueue};
+use super::throttle::Throttle;
 use crate::accounting::Charge;
 use crate::storage::log::LogSlice;
 
@@ -27,6 +28,8 @@ pub(crate) struct Responder {
     began: Instant,
     /// The memory that the request holds until it is answered.
     charge: Charge,
+    /// The quotas that apply to the request.
+    throttle: Option<Box<Throttle>>,
 }
 
 /// The place that a response goes to.
@@ -41,13 +44,44 @@ impl Responder {
     /// For a request to the API at `api` in the table of APIs, which was read just now.
     pub(crate) fn new(queue: Arc<ResponseQueue>, api: usize, correlation_id: i32, version: i16) -> Self {
         let (destination, charge) = (Destination::Slot(queue.reserve()), Charge::default());
-        Self { queue, destination, correlation_id, version, answered: false, api, began: Instant::now(), charge }
+        Self {
+            queue,
+            destination,
+            correlation_id,
+            version,
+            answered: false,
+            api,
+            began: Instant::now(),
+            charge,
+            throttle: None,
+        }
     }
 
     /// For one batch of a Produce request that is read batch by batch.
     pub(crate) fn for_partition(queue: Arc<ResponseQueue>, slot: PartitionSlot, version: i16) -> Self {
         let (destination, charge) = (Destination::Partition(slot), Charge::default());
-        Self { queue, destination, correlation_id: 0, version, answered: false, api: 0, began: Instant::now(), charge }
+        Self {
+            queue,
+            destination,
+            correlation_id: 0,
+            version,
+            answered: false,
+            api: 0,
+            began: Instant::now(),
+            charge,
+            throttle: None,
+        }
+    }
+
+    /// Applies quotas to the response.
+    pub(crate) fn with_throttle(mut self, throttle: Option<Box<Throttle>>) -> Self {
+        self.throttle = throttle;
+        self
+    }
+
+    /// The quotas that apply to the request, if any do.
+    pub(crate) fn throttle(&mut self) -> Option<&mut Throttle> {
+        self.throttle.as_deref_mut()
     }
 
     /// Holds a charge until the request is answered, in place of the previous one.
@@ -130,8 +164,11 @@ impl Responder {
         }
     }
 
-    fn complete(&self, parts: VecDeque<Part>) {
+    fn complete(&self, mut parts: VecDeque<Part>) {
         if let Destination::Slot(slot) = self.destination {
+            if let Some(delay) = self.throttle.as_ref().and_then(|throttle| throttle.apply(&mut parts)) {
+                tracing::trace!(?delay, "throttling a client");
+            }
             self.queue.metrics().answered(self.api, self.began.elapsed());
             self.queue.complete(slot, parts);
         }

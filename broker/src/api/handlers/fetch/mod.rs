@@ -27,6 +27,7 @@ pub(crate) use context::FetchState;
 
 use crate::api::dispatch::{Call, Flow, Parked};
 use crate::partition::Isolation;
+use crate::security::quotas::QuotaKind;
 use crate::security::{Operation, Resource};
 use answer::Origin;
 use context::Asked;
@@ -44,12 +45,19 @@ const PAUSE_MAX: Duration = Duration::from_millis(100);
 /// Answers at once, or when there is enough to answer.
 pub(crate) fn handle(mut call: Call, mut request: FetchRequest) -> Flow {
     let asked = call.resources.fetches.begin(&call.session, call.version(), &mut request);
-    let Asked { wanted, first, context } = match asked {
+    let Asked { mut wanted, mut first, context } = match asked {
         Ok(asked) => asked,
         Err(code) => return call.answer(&answer::refusal(code)),
     };
     let bytes = |asked: i32| usize::try_from(asked).unwrap_or(0);
-    let bytes_max = bytes(request.max_bytes).min(call.broker.config.fetch_bytes_max);
+    let mut bytes_max = bytes(request.max_bytes).min(call.broker.config.fetch_bytes_max);
+    if let Some(throttle) = call.responder.throttle() {
+        bytes_max = throttle.meter().burst(QuotaKind::Fetch).map_or(bytes_max, |burst| bytes_max.min(burst));
+        if throttle.is_exceeded(QuotaKind::Fetch) {
+            // An empty response with a throttle time (KIP-219). The session has taken the request's changes.
+            (wanted, first) = (Vec::new(), 0);
+        }
+    }
     let isolation = Isolation::from_level(request.isolation_level);
     let memory = FETCH_BYTES + wanted.len() * PARTITION_BYTES;
     let accounts = &call.resources.accounts;
