@@ -112,6 +112,15 @@ impl Accept {
             tracing::debug!(%peer, %error, "the connection closed immediately after it was accepted");
             return;
         }
+        let delay =
+            if self.is_internal { Some(Duration::ZERO) } else { self.broker.quotas.admit_connection(peer.ip()) };
+        let Some(delay) = delay else {
+            self.broker.metrics.connections_refused.add(1);
+            if self.resources.accounts.connection_refusals.is_due() {
+                tracing::warn!(%peer, "refusing a connection: its address exceeds its connection_creation_rate quota");
+            }
+            return;
+        };
         let (broker, resources) = (Arc::clone(&self.broker), Arc::clone(&self.resources));
         let (id, listener) = (ConnectionId::next(), Arc::clone(&self.listener));
         let session = Session { id, listener, peer, principal: Principal::Anonymous };
@@ -119,6 +128,9 @@ impl Accept {
         let security = Arc::clone(&self.security);
         // Boxed, so that an established connection does not keep the memory of its login.
         let established = Box::pin(async move {
+            if !delay.is_zero() {
+                tokio::time::sleep(delay).await;
+            }
             if security.protocol != SecurityProtocol::Plaintext {
                 return Box::pin(Login { broker, resources, session }.run(&security, stream)).await;
             }

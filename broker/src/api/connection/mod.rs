@@ -228,7 +228,7 @@ impl Connection {
         let Some(limits) = &self.broker.limits.requests else { return Ok(true) };
         loop {
             if let Some(streamed) = &mut self.streamed {
-                match streamed.advance(&mut self.frames).map_err(DispatchError::StreamedProduce)? {
+                match streamed.advance(&self.session, &mut self.frames).map_err(DispatchError::StreamedProduce)? {
                     Progress::NeedsBytes => return Ok(false),
                     Progress::Batch => return Ok(true),
                     Progress::Finished => (self.streamed, self.frame_began) = (None, Instant::now()),
@@ -287,10 +287,11 @@ impl Connection {
         self.frame_began = self.last_active;
     }
 
-    /// Whether bytes may come: there is memory for them, and room for an answer. A large frame that has begun is read
-    /// to its end whatever answers wait, so that it gives its memory back.
+    /// Whether bytes may come: there is memory for them, room for an answer, and no quota mutes the connection. A large
+    /// frame that has begun is read to its end whatever answers wait, so that it gives its memory back.
     fn may_read(&self) -> bool {
-        self.waiting.is_none() && (self.frames.has_large() || self.queue.has_room())
+        let is_open = || self.queue.has_room() && self.queue.muted_until().is_none();
+        self.waiting.is_none() && (self.frames.has_large() || is_open())
     }
 
     /// Hands one request to its handler; false when the connection is to be closed.
@@ -366,7 +367,7 @@ impl Connection {
     fn next_deadline(&self) -> Instant {
         let parked = self.parked.iter().filter(|parked| !parked.is_done()).map(|parked| parked.deadline());
         let quiet = self.last_active + self.broker.config.connection_idle_max;
-        parked.chain(self.frame_deadline()).fold(quiet, Instant::min)
+        parked.chain(self.frame_deadline()).chain(self.queue.muted_until()).fold(quiet, Instant::min)
     }
 
     /// When the frame that is arriving must be whole; the time does not run while the broker itself does not read.
@@ -378,6 +379,9 @@ impl Connection {
     /// Answers parked requests that are due; false when the connection has been silent for too long.
     fn expire(&mut self) -> bool {
         let now = Instant::now();
+        if self.queue.unmute(now) {
+            (self.frame_began, self.last_active) = (now, now);
+        }
         self.parked.retain(|parked| {
             if parked.deadline() <= now {
                 parked.expire();

@@ -20,6 +20,7 @@ use crate::api::network::session::Session;
 use crate::api::network::{Frame, FrameReader, Responder, ResponseQueue};
 use crate::config::topic::TopicConfig;
 use crate::config::{MemoryBudget, RequestLimits};
+use crate::security::{Access, Operation, Resource};
 use crate::state::BrokerState;
 
 /// The memory of one topic or partition in the collected response, including an error message.
@@ -31,6 +32,8 @@ pub(super) struct StreamedProduce {
     resources: Arc<RequestResources>,
     queue: Arc<ResponseQueue>,
     limits: RequestLimits,
+    /// The size of the whole request.
+    size: usize,
     parser: ProduceParser,
     /// The header, the request without its topics, and the response, once the header has arrived.
     start: Option<(RequestHeader, ProduceRequest, Arc<Collector>)>,
@@ -68,6 +71,7 @@ impl StreamedProduce {
             resources: Arc::clone(resources),
             queue: Arc::clone(queue),
             limits,
+            size,
             parser: ProduceParser::new(size, limits.elements),
             start: None,
             topic: TopicProduceData::default(),
@@ -82,7 +86,7 @@ impl StreamedProduce {
     ///
     /// # Errors
     /// [`DecodeError`] if the request is malformed; the connection must be closed.
-    pub(super) fn advance(&mut self, frames: &mut FrameReader) -> Result<Progress, DecodeError> {
+    pub(super) fn advance(&mut self, session: &Session, frames: &mut FrameReader) -> Result<Progress, DecodeError> {
         while self.batch.is_none() {
             let discarded = self.discarding.min(frames.buffered().len());
             frames.consume(discarded);
@@ -98,9 +102,9 @@ impl StreamedProduce {
             let Some((item, length)) = self.parser.next(frames.buffered())? else { return Ok(Progress::NeedsBytes) };
             frames.consume(length);
             match item {
-                Item::Start(header, request) => self.begin(header, request),
+                Item::Start(header, request) => self.begin(session, header, request),
                 Item::Topic(topic) => self.add_topic(topic),
-                Item::Partition { index, bytes } => self.add_partition(index, bytes, frames),
+                Item::Partition { index, bytes } => self.add_partition(session, index, bytes, frames),
                 Item::Separator => {}
                 Item::End { bytes } => (self.discarding, self.has_ended) = (bytes, true),
             }
@@ -120,10 +124,11 @@ impl StreamedProduce {
         dispatch::dispatch_batch(&self.broker, &self.resources, session, (header.clone(), request), responder, frame)
     }
 
-    fn begin(&mut self, header: RequestHeader, request: ProduceRequest) {
+    fn begin(&mut self, session: &Session, header: RequestHeader, request: ProduceRequest) {
         let queue = Arc::clone(&self.queue);
         let responder = Responder::new(queue, dispatch::PRODUCE, header.correlation_id, header.api_version);
-        let collector = Collector::new(responder, request.acks);
+        let throttle = dispatch::APIS[dispatch::PRODUCE].throttle(&self.broker, session, &header, self.size);
+        let collector = Collector::new(responder.with_throttle(throttle), request.acks);
         self.start = Some((header, request, collector));
     }
 
@@ -136,14 +141,14 @@ impl StreamedProduce {
         self.topic = topic;
     }
 
-    fn add_partition(&mut self, index: i32, bytes: u32, frames: &mut FrameReader) {
+    fn add_partition(&mut self, session: &Session, index: i32, bytes: u32, frames: &mut FrameReader) {
         self.count(RESULT_BYTES);
-        let refusal = self.refusal(bytes as usize);
+        let refusal = self.refusal(session, bytes as usize);
         let Some((.., collector)) = &self.start else { return };
         let mut result = PartitionProduceResponse { index, base_offset: -1, ..Default::default() };
         let is_refused = refusal.is_some();
-        if is_refused {
-            (result.error_code, result.error_message) = (ErrorCode::MessageTooLarge.code(), refusal);
+        if let Some((error, message)) = refusal {
+            (result.error_code, result.error_message) = (error.code(), Some(message));
         }
         let Some(slot) = collector.add_partition(result) else { return };
         if is_refused {
@@ -154,13 +159,19 @@ impl StreamedProduce {
         }
     }
 
-    /// The error message for a batch of the current topic that is not to be buffered.
-    fn refusal(&self, bytes: usize) -> Option<String> {
+    /// The error for a batch of the current topic that is not to be buffered.
+    fn refusal(&self, session: &Session, bytes: usize) -> Option<(ErrorCode, String)> {
         if bytes <= self.limits.whole_produce_bytes {
             return None;
         }
         let topics = self.broker.topics.snapshot();
         let topic = topics.by_name(&self.topic.name).or_else(|| topics.by_id(&self.topic.topic_id));
+        // A client that may not write learns nothing about the topic, and cannot use its limit to take memory.
+        let name = topic.map(|topic| &*topic.name).or(self.topic.topic_id.is_nil().then_some(&self.topic.name));
+        let access = Access::new(self.broker.authorizer.as_ref(), &session.principal, session.peer.ip());
+        if let Some(denied) = name.and_then(|name| access.authorize(Operation::Write, Resource::Topic(name)).err()) {
+            return Some(denied.into());
+        }
         let of_broker = TopicConfig::inherited(&self.broker.topic_defaults()).batch_bytes_max();
         let of_topic = topic.map_or(0, |topic| topic.config.batch_bytes_max());
         let message = if bytes > of_topic {
@@ -174,7 +185,7 @@ impl StreamedProduce {
         if self.resources.accounts.size_refusals.is_due() {
             tracing::warn!(topic = topic.map(|topic| &*topic.name), "discarding a batch: {message}");
         }
-        Some(message)
+        Some((ErrorCode::MessageTooLarge, message))
     }
 
     fn count(&mut self, bytes: usize) {

@@ -167,7 +167,7 @@ impl Responder {
     fn complete(&self, mut parts: VecDeque<Part>) {
         if let Destination::Slot(slot) = self.destination {
             if let Some(delay) = self.throttle.as_ref().and_then(|throttle| throttle.apply(&mut parts)) {
-                tracing::trace!(?delay, "throttling a client");
+                self.queue.mute(delay);
             }
             self.queue.metrics().answered(self.api, self.began.elapsed());
             self.queue.complete(slot, parts);

@@ -11,12 +11,14 @@ use std::collections::VecDeque;
 use std::io::{self, IoSlice};
 use std::os::fd::AsFd;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 use tokio::sync::{Notify, Semaphore};
+use tokio::time::Instant;
 
 use super::backlog::Backlog;
 use super::session::ConnectionId;
@@ -83,6 +85,8 @@ struct State {
     closed: bool,
     /// The connection's task waits for the last answer to be sent.
     draining: bool,
+    /// The end of the time for which a quota keeps the connection from being read.
+    muted_until: Option<Instant>,
 }
 
 /// The answers of one connection.
@@ -131,6 +135,23 @@ impl ResponseQueue {
             return Ok(());
         }
         self.stream.readable().await
+    }
+
+    /// Keeps the connection from being read for a time.
+    pub(crate) fn mute(&self, delay: Duration) {
+        let mut state = self.state.lock();
+        state.muted_until = state.muted_until.max(Some(Instant::now() + delay));
+        self.changed.notify_one();
+    }
+
+    /// The time at which to call [`ResponseQueue::unmute`], while the connection is muted.
+    pub(crate) fn muted_until(&self) -> Option<Instant> {
+        self.state.lock().muted_until
+    }
+
+    /// Ends the muting if its time is over, and returns whether it did.
+    pub(crate) fn unmute(&self, now: Instant) -> bool {
+        self.state.lock().muted_until.take_if(|until| *until <= now).is_some()
     }
 
     /// A place for the next answer.
