@@ -33,7 +33,7 @@ use crate::security::authentication::{
     InternalAccess, InternalToken, ListenerSecurity, LoadedSecurity, SecurityConfigError,
 };
 use crate::security::authorizer::Authorizer;
-use crate::server::kafka_directory::{self, Adoption, AdoptionError};
+use crate::server::kafka_directory::{self, AdoptionError};
 use crate::server::leftovers::{self, LeftoversError};
 use crate::server::maintenance::Maintenance;
 use crate::server::observer::BrokerObserver;
@@ -307,8 +307,7 @@ fn open(
     if catalogue.is_new()
         && let Some(adoption) = kafka_directory::find(&*disk, &root, config.node_id, &config.topic_defaults())?
     {
-        let Adoption { topics, leader_epoch, next_producer_id } = adoption;
-        catalogue.adopt(topics, leader_epoch, next_producer_id).map_err(failed)?;
+        adoption.store(&catalogue).map_err(failed)?;
     }
     let space = SpaceGuard::new(root.clone(), config.free_bytes_min).with_reserve(reserve);
     let leader_epoch = begin_leader_epoch(&catalogue, clean, &space).map_err(failed)?;

@@ -1,8 +1,30 @@
 //! Records that other modules keep in the catalogue, each kind under its own key prefix.
 
+use bytes::Bytes;
 use pillion_wire::Message;
 
 use super::{Catalogue, CatalogueError, record};
+
+/// Encoded records of any kind, for [`Catalogue::adopt`].
+#[derive(Default)]
+pub(crate) struct EncodedEntries(pub(super) Vec<(String, Option<Bytes>)>);
+
+impl EncodedEntries {
+    /// Adds records under `prefix`.
+    ///
+    /// # Errors
+    /// [`CatalogueError`] if one cannot be encoded.
+    pub(crate) fn add<M: Message>(
+        &mut self,
+        prefix: &str,
+        records: impl IntoIterator<Item = (String, M)>,
+    ) -> Result<(), CatalogueError> {
+        for (key, value) in records {
+            self.0.push((format!("{prefix}{key}"), Some(record::write(&value)?)));
+        }
+        Ok(())
+    }
+}
 
 impl Catalogue {
     /// Reads the records whose keys start with `prefix`. The keys are returned without it.

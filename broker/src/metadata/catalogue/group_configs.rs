@@ -7,7 +7,7 @@ use parking_lot::{Mutex, RwLock};
 use pillion_wire::Message;
 use thiserror::Error;
 
-use super::{Catalogue, CatalogueError, ConfigEntry};
+use super::{Catalogue, CatalogueError, ConfigEntry, EncodedEntries};
 use crate::accounting::{Account, Charge};
 use crate::config::group::GroupConfig;
 use crate::config::{BrokerConfig, MemoryBudget};
@@ -119,6 +119,16 @@ impl GroupConfigs {
             let charge = self.account.charge(footprint(group_id, &config));
             self.groups.write().insert(group_id.to_owned(), (Arc::new(config), charge));
         }
+    }
+}
+
+impl EncodedEntries {
+    /// Adds the settings of groups.
+    ///
+    /// # Errors
+    /// [`CatalogueError`] if they cannot be encoded.
+    pub(crate) fn add_group_configs(&mut self, groups: Vec<(String, Vec<ConfigEntry>)>) -> Result<(), CatalogueError> {
+        self.add(PREFIX, groups.into_iter().map(|(group_id, configs)| (group_id, GroupConfigRecord { configs })))
     }
 }
 

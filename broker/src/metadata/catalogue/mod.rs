@@ -22,6 +22,7 @@ use parking_lot::Mutex;
 use pillion_wire::records::{BatchBuilder, BatchHeader, Compression, Record, read_batch};
 use uuid::Uuid;
 
+pub(crate) use entries::EncodedEntries;
 pub use error::CatalogueError;
 pub(crate) use group_configs::{GroupConfigChangeError, GroupConfigs};
 pub(crate) use record::{ConfigEntry, TopicRecord};
@@ -144,6 +145,7 @@ impl Catalogue {
     pub(crate) fn adopt(
         &self,
         topics: impl IntoIterator<Item = (String, TopicRecord)>,
+        others: EncodedEntries,
         leader_epoch: i32,
         next_producer_id: i64,
     ) -> Result<(), CatalogueError> {
@@ -152,6 +154,7 @@ impl Catalogue {
             (LEADER_EPOCH_KEY.to_owned(), Some(record::write(&LeaderEpochRecord { leader_epoch })?)),
             (PRODUCER_IDS_KEY.to_owned(), Some(record::write(&ProducerIdsRecord { next_producer_id })?)),
         ];
+        changes.extend(others.0);
         for (name, topic) in topics {
             changes.push((format!("{TOPIC_PREFIX}{name}"), Some(record::write(&topic)?)));
         }

@@ -59,7 +59,7 @@ fn producer_ids_of_two_brokers_and_of_kafka_are_apart() {
     }
     let adopted = SimulatedDisk::new();
     let catalogue = open(&adopted, false);
-    catalogue.adopt([], 1, 3_000).expect("takes over");
+    catalogue.adopt([], EncodedEntries::default(), 1, 3_000).expect("takes over");
     assert!(catalogue.next_producer_id().expect("gives one") >= 1 << 52, "Kafka will go on from 3000");
 }
 

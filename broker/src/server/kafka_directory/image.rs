@@ -1,4 +1,4 @@
-//! What a metadata log comes to: topics with their partitions, settings, producer ids.
+//! What a metadata log comes to: topics with their partitions, settings, security, producer ids.
 //!
 //! Pure: records in, in their order. A transaction of records counts once it has ended; one that is still open at the
 //! log's end never happened, as Kafka's next controller would decide.
@@ -8,9 +8,11 @@ use std::collections::BTreeMap;
 use uuid::Uuid;
 
 use super::record::{LEADER_UNCHANGED, MetadataRecord};
+use super::security::SecurityImage;
 
 pub(super) const RESOURCE_TOPIC: i8 = 2;
 pub(super) const RESOURCE_BROKER: i8 = 4;
+const RESOURCE_GROUP: i8 = 32;
 
 /// A topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,6 +42,7 @@ pub(super) struct ClusterImage {
     pub(super) topics: BTreeMap<Uuid, TopicImage>,
     /// The first producer id that was never in a block.
     pub(super) next_producer_id: i64,
+    pub(super) security: SecurityImage,
     /// By kind of resource and its name.
     settings: BTreeMap<(i8, String), Settings>,
     /// Records of a transaction that has not ended.
@@ -57,6 +60,13 @@ impl ClusterImage {
     pub(super) fn settings(&self, resource_type: i8, name: &str) -> impl Iterator<Item = (&str, &str)> {
         let settings = self.settings.get(&(resource_type, name.to_owned()));
         settings.into_iter().flatten().map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
+    /// The groups that have settings.
+    pub(super) fn group_settings(&self) -> impl Iterator<Item = (&str, &Settings)> {
+        let groups =
+            self.settings.iter().filter(|((kind, _), settings)| *kind == RESOURCE_GROUP && !settings.is_empty());
+        groups.map(|((_, group_id), settings)| (group_id.as_str(), settings))
     }
 
     /// The highest leader epoch of any partition; −1 when there is none.
@@ -116,6 +126,7 @@ impl ClusterImage {
                     None => settings.remove(&config.name),
                 };
             }
+            MetadataRecord::Security(record) => self.security.replay(record),
             MetadataRecord::ProducerIds(ids) => {
                 self.next_producer_id = self.next_producer_id.max(ids.next_producer_id);
             }

@@ -1,4 +1,5 @@
-//! Taking over a data directory that Apache Kafka wrote (KRaft): its topics, their ids and settings, its producer ids.
+//! Taking over a data directory that Apache Kafka wrote (KRaft): its topics with their ids and settings, its producer
+//! ids, ACLs, SCRAM credentials, quotas and group configs.
 //!
 //! Done once, while there is no catalogue: what Kafka's metadata log says becomes one durable batch of the catalogue, and
 //! from then on the partitions' folders are ours. Kafka's own `__cluster_metadata-0` stays as it is. Invariant: until
@@ -7,6 +8,7 @@
 mod image;
 mod metadata_log;
 mod record;
+mod security;
 #[cfg(test)]
 mod tests;
 
@@ -18,7 +20,7 @@ use pillion_wire::records::RecordsError;
 use thiserror::Error;
 use uuid::Uuid;
 
-use crate::metadata::catalogue::{ConfigEntry, TopicRecord};
+use crate::metadata::catalogue::{Catalogue, CatalogueError, ConfigEntry, EncodedEntries, TopicRecord};
 
 use crate::config::topic::{TOPIC_CONFIG_KEYS, TopicConfig, TopicValues};
 use crate::storage::disk::Disk;
@@ -27,6 +29,7 @@ use crate::storage::names::check_topic_name;
 use crate::storage::names::partition_of;
 use image::{ClusterImage, RESOURCE_BROKER, RESOURCE_TOPIC, TopicImage};
 pub use record::MetadataRecordError;
+use security::SecurityImage;
 
 /// Kafka's metadata log, which this broker never serves, writes or removes.
 pub(crate) const METADATA_DIRECTORY: &str = "__cluster_metadata-0";
@@ -99,6 +102,21 @@ pub(crate) struct Adoption {
     pub(crate) leader_epoch: i32,
     /// Above every producer id that Kafka gave out.
     pub(crate) next_producer_id: i64,
+    security: SecurityImage,
+    group_configs: Vec<(String, Vec<ConfigEntry>)>,
+}
+
+impl Adoption {
+    /// Stores everything as one batch, so that no topic is ever served without its ACLs. Blocks.
+    ///
+    /// # Errors
+    /// [`CatalogueError`] if it cannot be written.
+    pub(crate) fn store(self, catalogue: &Catalogue) -> Result<(), CatalogueError> {
+        let mut others = EncodedEntries::default();
+        self.security.encode(&mut others)?;
+        others.add_group_configs(self.group_configs)?;
+        catalogue.adopt(self.topics, others, self.leader_epoch, self.next_producer_id)
+    }
 }
 
 /// Reads what Kafka left in a data directory without a catalogue; `None` when there is nothing of Kafka's. `defaults`
@@ -163,8 +181,16 @@ impl Directory<'_> {
             partitions,
             "taking over Apache Kafka's data directory; the settings in its server.properties are not imported"
         );
-        let next_producer_id = self.image.next_producer_id;
-        Ok(Adoption { topics, leader_epoch: leader_epoch.saturating_add(1), next_producer_id })
+        let group_configs = self.image.group_settings().map(|(group_id, settings)| {
+            (group_id.to_owned(), settings.iter().map(|(name, value)| entry(name, value)).collect())
+        });
+        Ok(Adoption {
+            topics,
+            leader_epoch: leader_epoch.saturating_add(1),
+            next_producer_id: self.image.next_producer_id,
+            security: self.image.security.clone(),
+            group_configs: group_configs.collect(),
+        })
     }
 
     /// A partition that only other nodes hold is no damage: the directory is a part of something.

@@ -6,9 +6,10 @@
 //! unsigned varint   the record's version
 //! the record's body
 //! ```
-//! Pure. Kinds that say nothing of topics, settings or producer ids are [`MetadataRecord::Other`], whatever they hold.
+//! Pure. Kinds that say nothing of topics, settings, security or producer ids are [`MetadataRecord::Other`].
 
 use bytes::Bytes;
+use pillion_wire::messages::alter_client_quotas::EntityData;
 use pillion_wire::{DecodeError, Message, Reader};
 use thiserror::Error;
 use uuid::Uuid;
@@ -112,6 +113,73 @@ pub(super) struct KafkaProducerIdsRecord {
     pub(super) next_producer_id: i64,
 }
 
+/// An ACL (kind 18).
+#[derive(Debug, Clone, PartialEq, Message)]
+#[message(versions = "0", flexible = "0+")]
+pub(super) struct AccessControlEntryRecord {
+    pub(super) id: Uuid,
+    pub(super) resource_type: i8,
+    pub(super) resource_name: String,
+    pub(super) pattern_type: i8,
+    pub(super) principal: String,
+    pub(super) host: String,
+    pub(super) operation: i8,
+    pub(super) permission_type: i8,
+}
+
+/// The deletion of an ACL (kind 19).
+#[derive(Debug, Clone, PartialEq, Message)]
+#[message(versions = "0", flexible = "0+")]
+pub(super) struct RemoveAccessControlEntryRecord {
+    pub(super) id: Uuid,
+}
+
+/// A quota, or its removal (kind 14).
+#[derive(Debug, Clone, PartialEq, Message)]
+#[message(versions = "0", flexible = "0+")]
+pub(super) struct ClientQuotaRecord {
+    pub(super) entity: Vec<EntityData>,
+    pub(super) key: String,
+    pub(super) value: f64,
+    pub(super) remove: bool,
+}
+
+/// A SCRAM credential (kind 11).
+#[derive(Clone, PartialEq, Message)]
+#[message(versions = "0", flexible = "0+")]
+pub(super) struct UserScramCredentialRecord {
+    pub(super) name: String,
+    pub(super) mechanism: i8,
+    pub(super) salt: Bytes,
+    pub(super) stored_key: Bytes,
+    pub(super) server_key: Bytes,
+    pub(super) iterations: i32,
+}
+
+impl std::fmt::Debug for UserScramCredentialRecord {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("UserScramCredentialRecord").field("name", &self.name).finish_non_exhaustive()
+    }
+}
+
+/// The deletion of a SCRAM credential (kind 22).
+#[derive(Debug, Clone, PartialEq, Message)]
+#[message(versions = "0", flexible = "0+")]
+pub(super) struct RemoveUserScramCredentialRecord {
+    pub(super) name: String,
+    pub(super) mechanism: i8,
+}
+
+/// A record about ACLs, quotas or credentials.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum SecurityRecord {
+    Acl(AccessControlEntryRecord),
+    RemoveAcl(RemoveAccessControlEntryRecord),
+    Quota(ClientQuotaRecord),
+    Credential(UserScramCredentialRecord),
+    RemoveCredential(RemoveUserScramCredentialRecord),
+}
+
 /// A record.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) enum MetadataRecord {
@@ -121,6 +189,7 @@ pub(super) enum MetadataRecord {
     Config(ConfigRecord),
     RemoveTopic(RemoveTopicRecord),
     ProducerIds(KafkaProducerIdsRecord),
+    Security(SecurityRecord),
     /// What follows counts once its transaction has ended (KIP-868).
     BeginTransaction,
     EndTransaction,
@@ -159,7 +228,12 @@ pub(super) fn decode(value: &Bytes) -> Result<MetadataRecord, MetadataRecordErro
         4 => MetadataRecord::Config(body(&mut reader, kind, version)?),
         5 => MetadataRecord::PartitionChange(body(&mut reader, kind, version)?),
         9 => MetadataRecord::RemoveTopic(body(&mut reader, kind, version)?),
+        11 => MetadataRecord::Security(SecurityRecord::Credential(body(&mut reader, kind, version)?)),
+        14 => MetadataRecord::Security(SecurityRecord::Quota(body(&mut reader, kind, version)?)),
         15 => MetadataRecord::ProducerIds(body(&mut reader, kind, version)?),
+        18 => MetadataRecord::Security(SecurityRecord::Acl(body(&mut reader, kind, version)?)),
+        19 => MetadataRecord::Security(SecurityRecord::RemoveAcl(body(&mut reader, kind, version)?)),
+        22 => MetadataRecord::Security(SecurityRecord::RemoveCredential(body(&mut reader, kind, version)?)),
         23 => MetadataRecord::BeginTransaction,
         24 => MetadataRecord::EndTransaction,
         25 => MetadataRecord::AbortTransaction,

@@ -250,3 +250,64 @@ fn settings_made_for_all_topics_at_run_time_become_each_topics_own() {
     let settings: Vec<_> = settings.iter().map(|entry| format!("{}={}", entry.name, entry.value)).collect();
     assert_eq!(settings, ["retention.ms=5", "retention.bytes=9"], "the topic's own wins, the default is not repeated");
 }
+
+#[test]
+fn acls_quotas_credentials_and_group_configs_are_stored_with_the_topics() {
+    use pillion_wire::messages::alter_client_quotas::EntityData;
+
+    use super::record::*;
+    use crate::security::authentication::credentials::{CredentialRecord, PREFIX};
+    use crate::security::authorizer::{ACL_PREFIX, Acl};
+
+    let acl = |id, name: &str| AccessControlEntryRecord {
+        id: Uuid::from_u128(id),
+        resource_name: name.to_owned(),
+        ..Default::default()
+    };
+    let credential = |name: &str| UserScramCredentialRecord {
+        name: name.to_owned(),
+        mechanism: 2,
+        iterations: 4_096,
+        ..Default::default()
+    };
+    let entity = vec![EntityData { entity_type: "user".to_owned(), entity_name: None }];
+    let quota =
+        |key: &str, remove| ClientQuotaRecord { entity: entity.clone(), key: key.to_owned(), value: 9.0, remove };
+    let (name, value) = ("share.auto.offset.reset".to_owned(), Some("earliest".to_owned()));
+    let records = [
+        framed(18, 0, &acl(1, "kept")),
+        framed(18, 0, &acl(2, "removed")),
+        framed(19, 0, &RemoveAccessControlEntryRecord { id: Uuid::from_u128(2) }),
+        framed(11, 0, &credential("alice")),
+        framed(11, 0, &credential("bob")),
+        framed(22, 0, &RemoveUserScramCredentialRecord { name: "bob".to_owned(), mechanism: 2 }),
+        framed(14, 0, &quota("producer_byte_rate", false)),
+        framed(14, 0, &quota("consumer_byte_rate", false)),
+        framed(14, 0, &quota("producer_byte_rate", true)),
+        framed(4, 0, &ConfigRecord { resource_type: 32, resource_name: "workers".to_owned(), name, value }),
+    ];
+    let image = image(records.iter().map(|record| decode(record).expect("it decodes")));
+    let (root, defaults) = (tempfile::tempdir().expect("a directory"), TopicValues::default());
+    let directory = Directory {
+        disk: &RealDisk,
+        root: root.path(),
+        node_id: NODE,
+        folders: BTreeSet::new(),
+        image: &image,
+        defaults: &defaults,
+    };
+    let files = std::sync::Arc::new(crate::storage::disk::OpenFiles::new(std::sync::Arc::new(RealDisk), 16));
+    let catalogue = Catalogue::open(&files, root.path(), false).expect("it opens");
+    directory.adopt().expect("it can be adopted").store(&catalogue).expect("it is stored");
+
+    let acls = catalogue.entries::<Acl>(ACL_PREFIX).expect("they decode");
+    assert_eq!(acls.iter().map(|(_, acl)| &acl.name).collect::<Vec<_>>(), ["kept"]);
+    let credentials = catalogue.entries::<CredentialRecord>(PREFIX).expect("they decode");
+    assert_eq!(credentials.iter().map(|(key, _)| key).collect::<Vec<_>>(), ["SCRAM-SHA-512/alice"]);
+    let quotas = crate::security::quotas::Quotas::new(&Default::default(), Default::default());
+    quotas.load(&catalogue).expect("they decode");
+    assert_eq!(quotas.snapshot()[0].1.entries().collect::<Vec<_>>(), [("consumer_byte_rate", 9.0)]);
+    let groups = crate::metadata::catalogue::GroupConfigs::default();
+    groups.load(&catalogue, &crate::config::BrokerConfig::new("", "")).expect("they decode");
+    assert_eq!(groups.get("workers").entries()["share.auto.offset.reset"], "earliest");
+}
