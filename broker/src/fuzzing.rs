@@ -15,6 +15,9 @@ use crate::api::network::{FrameReader, RequestMemory};
 use crate::coordinator::groups::record_codec::{self, DecodedRecord};
 use crate::coordinator::transactions;
 use crate::partition::validate::{Admission, Allowance, admit};
+use crate::security::authentication::principal_mapping::PrincipalMapping;
+use crate::security::authentication::scram::{ClientFirst, ScramMechanism};
+use crate::security::authentication::{bootstrap, jaas, key_set, oauth, plain};
 use crate::server::kafka_directory;
 use crate::storage::decompression::DecompressionPool;
 use crate::storage::log::format::{
@@ -176,4 +179,50 @@ fn segment_name(bytes: &[u8]) -> Option<Vec<u8>> {
 fn aborted_transaction(bytes: &[u8]) -> Option<Vec<u8>> {
     let entry = transaction_index::AbortedTransaction::decode(bytes.try_into().ok()?).ok()?;
     Some(entry.encode().to_vec())
+}
+
+/// The parsers of SASL messages and security settings. Nothing here writes these, so `again` returns `None`.
+#[must_use]
+pub fn authentication_formats() -> Vec<Format> {
+    let format = |name, example: &str, again| Format { name, example: example.into(), again };
+    let token = "eyJhbGciOiJFUzI1NiIsImtpZCI6ImsifQ.eyJzdWIiOiJhIiwiZXhwIjoxfQ.AAAA";
+    vec![
+        format("sasl-plain", "a\0a\0secret", |bytes| plain::parse(bytes).ok().and(None)),
+        format("sasl-scram", "n,a=a=2C,n=a=2C,r=nonce\nAAAA", scram_exchange),
+        format("sasl-oauthbearer", &format!("n,a=a,\x01auth=Bearer {token}\x01\x01"), bearer_token),
+        format("jwks", r#"{"keys":[{"kty":"RSA","alg":"RS256","n":"AQAB","e":"AQAB"}]}"#, |bytes| {
+            key_set::parse(bytes).ok().and(None)
+        }),
+        format("jaas", r#"a.B required /* c */ user_a="b\101";"#, |bytes| {
+            jaas::parse(str::from_utf8(bytes).ok()?).ok().and(None)
+        }),
+        format("principal-mapping", "RULE:^CN=(.*?),.*$/$1/L,DEFAULT\nCN=a,O=b", mapped_subject),
+        format("scram-users", "# users\na=b\n", scram_users),
+    ]
+}
+
+/// The first message, and on the next line a final one. That is also tried as the proof after the right nonce.
+fn scram_exchange(bytes: &[u8]) -> Option<Vec<u8>> {
+    let mut lines = bytes.splitn(2, |byte| *byte == b'\n');
+    let (first, last, mechanism) = (ClientFirst::parse(lines.next()?).ok()?, lines.next()?, ScramMechanism::Sha256);
+    let (challenge, exchange) = first.challenge(mechanism, mechanism.credential(b"secret", b"salt", 4_096));
+    let nonce = challenge.split(|byte| *byte == b',').next()?;
+    for message in [last, &[b"c=biws,", nonce, b",p=", last].concat()] {
+        assert!(!matches!(exchange.verify(message), Ok(Some(_))), "a proof was accepted without the password");
+    }
+    None
+}
+
+fn bearer_token(bytes: &[u8]) -> Option<Vec<u8>> {
+    jsonwebtoken::decode_header(oauth::parse(bytes)?.1).ok().and(None)
+}
+
+/// The rules, and on the next line a subject.
+fn mapped_subject(bytes: &[u8]) -> Option<Vec<u8>> {
+    let (rules, subject) = str::from_utf8(bytes).ok()?.split_once('\n')?;
+    PrincipalMapping::parse(rules).ok()?.apply(subject).and(None)
+}
+
+fn scram_users(bytes: &[u8]) -> Option<Vec<u8>> {
+    bootstrap::Users::default().add(str::from_utf8(bytes).ok()?.lines(), "line").ok().and(None)
 }

@@ -3,6 +3,7 @@
 //! A target is a function of bytes that panics where a promise is broken: whatever the bytes, decoding neither panics nor
 //! takes memory beyond a bound by their length, and what decodes, encoded and decoded again, is the same.
 
+mod authentication;
 mod batches;
 #[path = "../../wire/tests/every_message/mod.rs"]
 mod every_message;
@@ -20,6 +21,7 @@ pub fn targets() -> Vec<Target> {
     let mut targets = vec![batches::target(), trace::target()];
     targets.extend(frames::targets());
     targets.extend(formats::targets());
+    targets.extend(authentication::targets());
     targets.extend(messages::targets());
     targets
 }

@@ -1,1 +1,38 @@
-//! The parsers of settings and messages.
+//! The parsers of JAAS lines and principal mapping rules.
+
+use super::jaas;
+use super::principal_mapping::PrincipalMapping;
+
+#[test]
+fn a_jaas_line_has_quotes_escapes_comments_and_several_modules() {
+    let text =
+        "a.First required /* ** */ user_a = \"x;\\\"\\101\" // note\n user_b=plain user_c='//'; b.Second OPTIONAL;";
+    let modules = jaas::parse(text).unwrap();
+    assert_eq!(
+        ["user_a", "user_b", "user_c"].map(|name| modules[0].option(name)),
+        [Some("x;\"A"), Some("plain"), Some("//")]
+    );
+    assert_eq!(modules[1].class, "b.Second");
+    for invalid in ["", ";", "A required", "A always;", "A required x;", "A required x=\"y;", "A required /* ;"] {
+        assert!(jaas::parse(invalid).is_err(), "{invalid}");
+    }
+}
+
+#[test]
+fn the_first_rule_that_matches_the_whole_subject_gives_the_name() {
+    let rules =
+        r"RULE:^CN=(.*?),OU=Services.*$/$1/U, RULE:^CN=(.*?),OU=(.*?),O=a\/b$/$1@$2\/$12$7/L,RULE:CN=x/y/,DEFAULT";
+    let mapping = PrincipalMapping::parse(rules).unwrap();
+    for (subject, name) in [
+        ("CN=shop,OU=Services,O=Example", "SHOP"),
+        ("CN=Ann,OU=Staff,O=a/b", "ann@staff/ann2$7"),
+        ("CN=x", "y"),
+        ("CN=x,O=Other", "CN=x,O=Other"),
+    ] {
+        assert_eq!(mapping.apply(subject).as_deref(), Some(name));
+    }
+    assert_eq!(PrincipalMapping::parse("RULE:^CN=(.*)$/$1/").unwrap().apply("O=Example"), None);
+    for invalid in ["default", "DEFAULTS", "RULE:a/b", "RULE:(/b/", "RULE:(?=a)/b/"] {
+        assert!(PrincipalMapping::parse(invalid).is_err(), "{invalid}");
+    }
+}

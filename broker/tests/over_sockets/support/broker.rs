@@ -78,6 +78,17 @@ impl TestBroker {
         self.running.as_ref().expect("it runs until it is stopped").request_bytes_in_use()
     }
 
+    /// The way in for the broker's own process.
+    pub(crate) fn internal(&self) -> Option<pillion_broker::InternalAccess> {
+        self.running.as_ref().expect("it runs until it is stopped").internal_access()
+    }
+
+    /// Reloads the configuration, and returns the keys that wait for a restart.
+    pub(crate) fn reload_from(&self, config: BrokerConfig) -> Vec<&'static str> {
+        let (runtime, running) = self.runtime.as_ref().zip(self.running.as_ref()).expect("it runs until it is stopped");
+        runtime.block_on(running.reload(config)).expect("it runs")
+    }
+
     /// A new connection.
     pub(crate) fn client(&self) -> Client {
         Client::connect(self.address)

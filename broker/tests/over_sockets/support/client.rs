@@ -24,6 +24,7 @@ pub(crate) fn eventually(what: &str, mut condition: impl FnMut() -> bool) {
 /// A connection of a client that numbers its requests and expects their answers in order.
 pub(crate) struct Client {
     stream: TcpStream,
+    tls: Option<rustls::ClientConnection>,
     next_correlation_id: i32,
     unanswered: VecDeque<i32>,
 }
@@ -38,7 +39,31 @@ impl Client {
         stream.set_read_timeout(Some(PATIENCE))?;
         stream.set_write_timeout(Some(PATIENCE))?;
         stream.set_nodelay(true)?;
-        Ok(Self { stream, next_correlation_id: 1, unanswered: VecDeque::new() })
+        Ok(Self { stream, tls: None, next_correlation_id: 1, unanswered: VecDeque::new() })
+    }
+
+    /// Uses TLS from here on. The handshake runs with the first request.
+    pub(crate) fn with_tls(self, config: &std::sync::Arc<rustls::ClientConfig>) -> Self {
+        let name = "localhost".try_into().expect("it is a host name");
+        Self { tls: Some(rustls::ClientConnection::new(config.clone(), name).expect("it is valid")), ..self }
+    }
+
+    /// The TLS session.
+    pub(crate) fn tls(&mut self) -> &mut rustls::ClientConnection {
+        self.tls.as_mut().expect("the client uses TLS")
+    }
+
+    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let Some(tls) = &mut self.tls else { return self.stream.write_all(bytes) };
+        let mut stream = rustls::Stream::new(tls, &mut self.stream);
+        stream.write_all(bytes).and_then(|()| stream.flush())
+    }
+
+    fn read_exact(&mut self, buffer: &mut [u8]) -> io::Result<()> {
+        match &mut self.tls {
+            Some(tls) => rustls::Stream::new(tls, &mut self.stream).read_exact(buffer),
+            None => self.stream.read_exact(buffer),
+        }
     }
 
     /// A request and its answer.
@@ -56,7 +81,7 @@ impl Client {
         let frame = frame(request, version, self.next_correlation_id);
         self.unanswered.push_back(self.next_correlation_id);
         self.next_correlation_id += 1;
-        self.stream.write_all(&frame)
+        self.write_all(&frame)
     }
 
     /// Sends a request that gets no answer.
@@ -81,24 +106,22 @@ impl Client {
     /// The next frame, without its length.
     pub(crate) fn receive_frame(&mut self) -> io::Result<Bytes> {
         let mut length = [0; 4];
-        self.stream.read_exact(&mut length)?;
+        self.read_exact(&mut length)?;
         let mut frame = vec![0; u32::from_be_bytes(length) as usize];
-        self.stream.read_exact(&mut frame)?;
+        self.read_exact(&mut frame)?;
         Ok(Bytes::from(frame))
     }
 
     /// Sends bytes as they are. A broker that has seen enough may close before it has read them all.
     pub(crate) fn send_bytes(&mut self, bytes: &[u8]) {
-        let _ = self.stream.write_all(bytes);
+        let _ = self.write_all(bytes);
     }
 
     /// Waits until the broker closes the connection without another answer.
     pub(crate) fn expect_closed(&mut self) {
-        let mut byte = [0];
-        match self.stream.read(&mut byte) {
-            Ok(0) => {}
-            Ok(_) => panic!("the broker answered instead of closing the connection"),
-            Err(error) if error.kind() == io::ErrorKind::ConnectionReset => {}
+        match self.read_exact(&mut [0]) {
+            Ok(()) => panic!("the broker answered instead of closing the connection"),
+            Err(error) if matches!(error.kind(), io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => {}
             Err(error) => panic!("the broker did not close the connection: {error}"),
         }
     }
