@@ -1,6 +1,7 @@
 //! Looks at a running broker from outside, without keeping it alive.
 
 mod listing;
+mod share_groups;
 mod visibility;
 
 use std::sync::{Arc, Weak};
@@ -8,12 +9,13 @@ use std::sync::{Arc, Weak};
 use crate::api::dispatch::{APIS, RequestResources};
 use crate::clock::now_ms;
 use crate::coordinator::groups::coordinator::HostedShard;
-use crate::coordinator::groups::description::ListedGroup;
+use crate::coordinator::groups::description::{GroupType, ListedGroup};
 use crate::coordinator::transactions::shard::Listed;
 use crate::coordinator::transactions::state::TransactionState;
 use crate::metadata::catalogue::{Topic, TopicsSnapshot};
 use crate::partition::Reserve;
 use crate::state::BrokerState;
+pub use share_groups::ShareSnapshot;
 use visibility::Visibility;
 
 use crate::metrics::{
@@ -198,7 +200,7 @@ fn add_groups(snapshot: &mut BrokerSnapshot, state: &BrokerState, topics: &Topic
     let first = listed.iter().take(limits.groups);
     snapshot
         .groups
-        .extend(first.filter_map(|(shard, group)| group_snapshot(shard, group, topics, limits.topics_of_group)));
+        .extend(first.filter_map(|(shard, group)| group_snapshot(state, shard, group, topics, limits.topics_of_group)));
 }
 
 fn sorted_groups(state: &BrokerState) -> Vec<(&Arc<HostedShard>, ListedGroup)> {
@@ -212,6 +214,7 @@ fn sorted_groups(state: &BrokerState) -> Vec<(&Arc<HostedShard>, ListedGroup)> {
 }
 
 fn group_snapshot(
+    state: &BrokerState,
     shard: &Arc<HostedShard>,
     group: &ListedGroup,
     topics: &TopicsSnapshot,
@@ -228,6 +231,9 @@ fn group_snapshot(
         };
         GroupTopicSnapshot { topic: topic.to_string(), partitions: offsets.len(), lag: offsets.iter().map(lag).sum() }
     };
-    let topics = committed.into_iter().map(topic).collect();
+    let topics = match group.group_type {
+        GroupType::Share => share_groups::lag_by_topic(state, &group.group_id, topics_max),
+        GroupType::Classic | GroupType::Consumer => committed.into_iter().map(topic).collect(),
+    };
     Some(GroupSnapshot { name: group.group_id.to_string(), state: group.state, members, topics })
 }

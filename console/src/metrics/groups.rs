@@ -1,6 +1,6 @@
 //! Consumer groups and share groups: type, members, and lag by topic.
 
-use pillion_broker::BrokerSnapshot;
+use pillion_broker::{BrokerSnapshot, ShareSnapshot};
 
 use crate::exposition::{Exposition, Kind};
 
@@ -35,5 +35,30 @@ pub(super) fn write(exposition: &mut Exposition, seen: &BrokerSnapshot, types: &
         "pillion_groups_without_series",
         "Number of consumer groups omitted from the per-group metrics because of the series limit.",
         seen.group_count.saturating_sub(seen.groups.len()),
+    );
+}
+
+/// Writes the counters that cover all share groups.
+pub(super) fn write_share_totals(exposition: &mut Exposition, seen: &ShareSnapshot) {
+    exposition.counter(
+        "pillion_share_deliveries_total",
+        "Records delivered to share consumers, including redeliveries.",
+        seen.deliveries,
+    );
+    let mut outcomes = exposition.family(
+        Kind::Counter,
+        "pillion_share_outcomes_total",
+        "Records that share consumers accepted, released or rejected, and records whose lock expired.",
+    );
+    let ShareSnapshot { accepted, released, rejected, expired, .. } = *seen;
+    for (outcome, count) in
+        [("accepted", accepted), ("released", released), ("rejected", rejected), ("expired", expired)]
+    {
+        outcomes.series(&[("outcome", outcome)], count);
+    }
+    exposition.counter(
+        "pillion_share_dead_letters_total",
+        "Records that share groups wrote to their dead-letter topics.",
+        seen.dead_letters,
     );
 }

@@ -98,6 +98,9 @@ fn scrape(watched: &Watched, bytes: usize) -> String {
         topics::write(&mut exposition, &seen);
         groups::write(&mut exposition, &seen, &group_types);
     }
+    if let Some(seen) = watched.broker().and_then(|broker| broker.share_groups()) {
+        groups::write_share_totals(&mut exposition, &seen);
+    }
     connectors::write(&mut exposition, &watched.connectors());
     process::write(&mut exposition);
     exposition.finish()

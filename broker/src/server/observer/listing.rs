@@ -53,7 +53,7 @@ impl BrokerObserver {
         let (mut groups, topics) = (sorted_groups(&state), state.topics.snapshot());
         groups.retain(|(_, group)| is_wanted(&group.group_id) && self.visibility.shows_group(&group.group_id));
         let _ = groups.iter().skip(skip).try_for_each(|(shard, group)| {
-            let seen = group_snapshot(shard, group, &topics, topics_of_group);
+            let seen = group_snapshot(&state, shard, group, &topics, topics_of_group);
             seen.map_or(ControlFlow::Continue(()), |mut seen| {
                 self.visibility.hide_topics_of(&mut seen);
                 visit(seen, &group.protocol_type, group.group_type.name())

@@ -1,0 +1,56 @@
+//! The lag and the counters of share groups.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::BrokerObserver;
+use crate::metrics::GroupTopicSnapshot;
+use crate::state::BrokerState;
+
+/// Counts of records over all share groups since the broker started.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ShareSnapshot {
+    /// Deliveries, including repeated ones.
+    pub deliveries: u64,
+    /// Records that a consumer accepted.
+    pub accepted: u64,
+    /// Records that a consumer released.
+    pub released: u64,
+    /// Records that a consumer rejected.
+    pub rejected: u64,
+    /// Records whose lock timed out.
+    pub expired: u64,
+    /// Records written to dead-letter topics.
+    pub dead_letters: u64,
+}
+
+impl BrokerObserver {
+    /// The counters of share groups; `None` once the broker has stopped.
+    #[must_use]
+    pub fn share_groups(&self) -> Option<ShareSnapshot> {
+        let state = self.state.upgrade()?;
+        let (counters, read) = (state.shares.counters(), |counter: &AtomicU64| counter.load(Ordering::Relaxed));
+        Some(ShareSnapshot {
+            deliveries: read(&counters.acquired),
+            accepted: read(&counters.accepted),
+            released: read(&counters.released),
+            rejected: read(&counters.rejected),
+            expired: read(&counters.expired),
+            dead_letters: read(&counters.dead_letters),
+        })
+    }
+}
+
+/// A share group's lag in its first `topics_max` topics by name. A partition that was never fetched has none.
+pub(super) fn lag_by_topic(state: &BrokerState, group: &Arc<str>, topics_max: usize) -> Vec<GroupTopicSnapshot> {
+    let mut topics: BTreeMap<Arc<str>, (usize, u64)> = BTreeMap::new();
+    for progress in state.shares.lags(group) {
+        let (partitions, lag) = topics.entry(progress.topic).or_default();
+        *partitions += 1;
+        *lag += u64::try_from(progress.lag).unwrap_or(0);
+    }
+    let first = topics.into_iter().take(topics_max);
+    first.map(|(topic, (partitions, lag))| GroupTopicSnapshot { topic: topic.to_string(), partitions, lag }).collect()
+}
