@@ -26,6 +26,9 @@ impl Cluster {
         let directory = tempfile::tempdir().unwrap();
         let mut config = BrokerConfig::new(directory.path(), "127.0.0.1:0");
         config.set("log.min.free.bytes", "0").unwrap();
+        for key in ["consumer.min", "consumer", "share.min", "share"] {
+            config.set(&format!("group.{key}.heartbeat.interval.ms"), "100").unwrap();
+        }
         let running = Broker::start(config).await.unwrap();
         Self { bootstrap: vec![running.address().to_string()], _broker: Some((running, directory)) }
     }

@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use pillion_client::{
-    Assignor, Client, ErrorCode, GroupConfig, GroupConsumer, GroupError, GroupMetadata, IsolationLevel, OffsetReset,
-    Polled, ProducerConfig, TopicPartition, TransactionErrorClass, TransactionalConfig,
+    Assignor, Client, ErrorCode, GroupConfig, GroupConsumer, GroupError, GroupMetadata, GroupProtocol, IsolationLevel,
+    OffsetReset, Polled, ProducerConfig, TopicPartition, TransactionErrorClass, TransactionalConfig,
 };
 
 use crate::cluster::{Cluster, PATIENCE, new_topic, numbers, record, unique, value};
+
+mod consumer_protocol;
 
 fn config(group: &str, topic: &str) -> GroupConfig {
     GroupConfig {
@@ -29,7 +31,11 @@ struct Member {
 
 impl Member {
     fn start(client: &Client, config: GroupConfig) -> Self {
-        let consumer = client.group_consumer(config).unwrap();
+        Self::start_with(client, config, GroupProtocol::Classic)
+    }
+
+    fn start_with(client: &Client, config: GroupConfig, protocol: GroupProtocol) -> Self {
+        let consumer = client.group_consumer_with(config, protocol).unwrap();
         Self { consumer, held: BTreeSet::new(), records: Vec::new(), events: Vec::new() }
     }
 
@@ -73,7 +79,7 @@ async fn poll_until(members: &mut [Member], mut done: impl FnMut(&[Member]) -> b
     tokio::time::timeout(PATIENCE, polling).await.expect("the group gets there");
 }
 
-async fn produce(client: &Client, topic: &str, partitions: i32, range: std::ops::Range<u64>) {
+pub(crate) async fn produce(client: &Client, topic: &str, partitions: i32, range: std::ops::Range<u64>) {
     let producer = client.producer(ProducerConfig::default());
     for number in range {
         for partition in 0..partitions {

@@ -8,4 +8,5 @@ mod cluster;
 mod counting;
 mod groups;
 mod killed;
+mod share_groups;
 mod transactions;

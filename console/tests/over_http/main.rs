@@ -6,6 +6,7 @@ mod administration;
 mod api;
 mod boundaries;
 mod deploy;
+mod group_types;
 mod metrics;
 mod records;
 mod sagas;

@@ -10,6 +10,8 @@ use tokio::io::AsyncWriteExt;
 
 use super::sidecar::Broker;
 
+mod types;
+
 /// Exit code, standard output and standard error.
 type Ended = (Option<i32>, String, String);
 
