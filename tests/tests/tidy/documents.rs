@@ -1,4 +1,5 @@
-//! Code in docs/outbox.md is code that runs: each block equals a marked region of the file named before it.
+//! Code in docs/outbox.md and docs/queues.md is code that runs: each block equals a marked region of the file named
+//! before it.
 //!
 //! A region begins with a comment `region: NAME` and ends with a comment `endregion`, in any language; its own
 //! indentation is left out.
@@ -7,7 +8,6 @@ use std::fs;
 
 use crate::workspace::{assert_none, root};
 
-const DOCUMENT: &str = "docs/outbox.md";
 const FENCE: &str = "```";
 
 /// A block of code, and the line before it.
@@ -26,7 +26,10 @@ fn blocks(document: &str) -> Vec<Block> {
         if line.starts_with(FENCE) {
             let code = lines.by_ref().map(|(_, line)| line).take_while(|line| *line != FENCE);
             let code = code.collect::<Vec<_>>().join("\n");
-            blocks.push(Block { line: number + 1, before: before.to_owned(), code });
+            // The documentation test runs blocks of commands.
+            if !["sh", "console"].contains(&&line[FENCE.len()..]) {
+                blocks.push(Block { line: number + 1, before: before.to_owned(), code });
+            }
         }
         before = line;
     }
@@ -54,8 +57,8 @@ fn region(source: &str, name: &str) -> Option<String> {
     Some(moved.join("\n").trim_matches('\n').to_owned())
 }
 
-fn complaint(block: &Block, read: impl Fn(&str) -> Option<String>) -> Option<String> {
-    let at = format!("{DOCUMENT}:{}", block.line);
+fn complaint(document: &str, block: &Block, read: impl Fn(&str) -> Option<String>) -> Option<String> {
+    let at = format!("{document}:{}", block.line);
     let Some((path, name)) = comment(&block.before).and_then(|text| text.split_once(": ")) else {
         return Some(format!("{at}: the block does not say `<!-- FILE: REGION -->` in the line before it"));
     };
@@ -67,11 +70,12 @@ fn complaint(block: &Block, read: impl Fn(&str) -> Option<String>) -> Option<Str
 
 #[test]
 fn every_block_of_code_is_a_piece_of_a_program_that_runs() {
-    let document = fs::read_to_string(root().join(DOCUMENT)).unwrap();
-    let blocks = blocks(&document);
-    assert!(blocks.len() > 10, "the document has its blocks");
     let read = |path: &str| fs::read_to_string(root().join(path)).ok();
-    assert_none(&blocks.iter().filter_map(|block| complaint(block, read)).collect::<Vec<_>>());
+    for (document, least) in [("docs/outbox.md", 11), ("docs/queues.md", 1)] {
+        let blocks = blocks(&read(document).unwrap());
+        assert!(blocks.len() >= least, "{document} has its blocks");
+        assert_none(&blocks.iter().filter_map(|block| complaint(document, block, read)).collect::<Vec<_>>());
+    }
 }
 
 #[test]
@@ -82,7 +86,7 @@ fn a_block_that_differs_is_found() {
         let document = format!("Text.\n\n{before}\n```rust\n{code}\n```\nText.\n");
         let [block] = &blocks(&document)[..] else { panic!("one block") };
         assert_eq!(block.line, 4);
-        complaint(block, read)
+        complaint("page.md", block, read)
     };
     assert_eq!(check("<!-- f.rs: write -->", "a {\n\n    b\n}"), None);
     for (before, code) in [
