@@ -99,10 +99,16 @@ pub fn formats() -> Vec<Format> {
     let offset = [&[key.len() as u8], &key[..], &[0, 3], &[0; 12], &[0; 2], &[1; 8]].concat();
     // A transactional id that nobody used: value version 1, all else zero.
     let transaction = [&[5][..], &[0, 0, 0, 1, b'x'], &[0, 1], &[0; 60]].concat();
+    // A consumer group's member that has declared nothing, and a current assignment of one partition.
+    let member = [&[8, 0, 5, 0, 1, b'g', 0, 1, b'm'][..], &[0, 0, 0, 0, 1, 1, 1, 0], &[0; 5], &[1, 0, 1, 0]].concat();
+    let assignment =
+        [&[8, 0, 8, 0, 1, b'g', 0, 1, b'm'][..], &[0; 11], &[2], &[7; 16], &[2], &[0; 5], &[1, 0]].concat();
     let epochs = leader_epoch_checkpoint::encode(&[(0, 0), (3, 1042)]);
     let offsets = offset_checkpoint::encode([("orders", 0, 13), ("orders", 1, 7)]);
     let format = |name, example: &[u8], again| Format { name, example: example.to_vec(), again };
     vec![
+        format("consumer-group-assignment", &assignment, group_record),
+        format("consumer-group-member", &member, group_record),
         format("group-record", &offset, group_record),
         format("kafka-metadata-record", &[1, 9, 0, 0, 0, 0, 0], kafka_metadata_record),
         format("leader-epoch-checkpoint", epochs.as_bytes(), leader_epochs),
@@ -113,6 +119,12 @@ pub fn formats() -> Vec<Format> {
         format("transaction-index", &[0; transaction_index::ENTRY_BYTES], aborted_transaction),
         format("transaction-record", &transaction, transaction_record),
     ]
+}
+
+/// Compiles a subscription's regular expression, and matches it against a topic name; `None` if it is refused.
+#[must_use]
+pub fn regex_matches(pattern: &str, topic: &str) -> Option<bool> {
+    crate::coordinator::groups::modern::re2::compile(pattern).ok().map(|regex| regex.is_match(topic))
 }
 
 /// Kafka's own, which nobody here writes.

@@ -10,6 +10,7 @@ mod every_message;
 mod formats;
 mod frames;
 mod messages;
+mod subscriptions;
 mod target;
 mod trace;
 
@@ -18,7 +19,7 @@ pub use target::Target;
 /// All targets. A message becomes one with its line in the list of messages, a file format with its line in the broker's.
 #[must_use]
 pub fn targets() -> Vec<Target> {
-    let mut targets = vec![batches::target(), trace::target()];
+    let mut targets = vec![batches::target(), subscriptions::target(), trace::target()];
     targets.extend(frames::targets());
     targets.extend(formats::targets());
     targets.extend(authentication::targets());

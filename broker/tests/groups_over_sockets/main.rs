@@ -2,6 +2,7 @@
 
 mod administration;
 mod bad_requests;
+mod consumer_protocol;
 mod life;
 mod member;
 mod offsets;

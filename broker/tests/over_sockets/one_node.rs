@@ -157,14 +157,22 @@ fn features_are_told_as_they_can_be_read_and_stay_as_they_are() {
     let answer = ask(&mut client, 4);
     let finalized: Vec<_> =
         answer.finalized_features.iter().map(|one| (one.name.as_str(), one.max_version_level)).collect();
-    assert_eq!(finalized, [("kraft.version", 1), ("metadata.version", 33), ("transaction.version", 2)]);
+    let expected = [
+        ("group.version", 1),
+        ("kraft.version", 1),
+        ("metadata.version", 33),
+        ("share.version", 2),
+        ("transaction.version", 2),
+    ];
+    assert_eq!(finalized, expected);
     assert!(answer.finalized_features_epoch >= 0, "else clients do not believe it");
     let supported = |answer: &pillion_wire::messages::ApiVersionsResponse, name: &str| {
         let found = answer.supported_features.iter().find(|one| one.name == name);
         found.map(|one| (one.min_version, one.max_version))
     };
     assert_eq!(supported(&answer, "transaction.version"), Some((0, 2)));
-    assert_eq!(supported(&answer, "group.version"), Some((0, 0)), "the new group protocol is not spoken");
+    assert_eq!(supported(&answer, "group.version"), Some((0, 1)));
+    assert_eq!(supported(&answer, "streams.version"), Some((0, 0)), "streams groups are not served");
     let older = ask(&mut client, 3);
     assert!(older.supported_features.iter().all(|one| one.min_version > 0), "version 3 cannot have 0 (KAFKA-17011)");
     assert_eq!(older.finalized_features, answer.finalized_features);
@@ -176,7 +184,7 @@ fn features_are_told_as_they_can_be_read_and_stay_as_they_are() {
         ("transaction.version", -1, 1, 95),
         ("transaction.version", 2, 9, 95),
         ("metadata.version", 33, 1, 0),
-        ("group.version", 1, 1, 95),
+        ("streams.version", 1, 1, 95),
         ("no.such", 0, 2, 0),
     ] {
         let update = FeatureUpdateKey {

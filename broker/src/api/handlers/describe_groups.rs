@@ -35,10 +35,14 @@ fn describe(call: &Call, group_id: String) -> DescribedGroup {
     if let Err(denied) = call.authorize(Operation::Describe, Resource::Group(&group_id)) {
         return DescribedGroup { error_code: denied.code(), group_id, ..DescribedGroup::default() };
     }
-    let found = call.broker.groups.shard(&group_id).and_then(|shard| shard.ask(|core, _| core.describe(&group_id)));
+    let found = call
+        .broker
+        .groups
+        .shard(&group_id)
+        .and_then(|shard| shard.ask(|core, _| (core.describe(&group_id), core.is_modern(&group_id))));
     match found {
-        Ok(Some(group)) => described(group_id, group),
-        Ok(None) => not_found(group_id, call.version()),
+        Ok((Some(group), _)) => described(group_id, group),
+        Ok((None, is_modern)) => not_found(group_id, is_modern, call.version()),
         Err(error) => DescribedGroup { error_code: error.code(), group_id, ..DescribedGroup::default() },
     }
 }
@@ -62,11 +66,12 @@ fn described(group_id: String, group: GroupDescription) -> DescribedGroup {
     }
 }
 
-fn not_found(group_id: String, version: i16) -> DescribedGroup {
+fn not_found(group_id: String, is_modern: bool, version: i16) -> DescribedGroup {
     let dead = DescribedGroup { group_state: "Dead".to_owned(), ..DescribedGroup::default() };
     if version < KNOWS_NOT_FOUND {
         return DescribedGroup { group_id, ..dead };
     }
-    let error_message = Some(format!("Group {group_id} not found."));
+    let error_message =
+        Some(format!("Group {group_id} {}.", if is_modern { "is not a classic group" } else { "not found" }));
     DescribedGroup { error_code: ErrorCode::GroupIdNotFound.code(), error_message, group_id, ..dead }
 }

@@ -81,6 +81,8 @@ pub(super) struct ModernGroup {
     regexes: BTreeMap<Arc<str>, Resolution>,
     /// The partitions of a share group that have state in the share coordinator.
     share_topics: Vec<ShareTopic>,
+    /// Whether `share_topics` has additions that the next tick must write.
+    has_unwritten_share_topics: bool,
     /// The subscribed topics that exist.
     topics: BTreeMap<Arc<str>, TopicShape>,
     /// The cluster's topics version that `topics` reflects; `None` after a subscription has changed.
@@ -108,6 +110,7 @@ impl ModernGroup {
             members: Members::new(kind),
             regexes: BTreeMap::new(),
             share_topics: Vec::new(),
+            has_unwritten_share_topics: false,
             topics: BTreeMap::new(),
             topics_version: None,
             table_bytes: 0,
@@ -151,6 +154,7 @@ impl ModernGroup {
             }
             ModernRecord::ShareTopics(topics) => {
                 self.share_topics = topics.unwrap_or_default();
+                self.has_unwritten_share_topics = false;
                 self.measure_tables();
             }
         }
@@ -171,7 +175,7 @@ impl ModernGroup {
         }
     }
 
-    /// Removes the members whose session or rebalance has timed out.
+    /// Removes the members whose session or rebalance has timed out, and writes what was deferred.
     pub(super) fn tick(&mut self, change: &mut Change<'_>) {
         let now = change.now.monotonic;
         let expired = self.members.iter().filter(|(_, member)| member.deadline() <= now);
@@ -183,6 +187,9 @@ impl ModernGroup {
         }
         if !expired.is_empty() {
             self.update_epoch(true, change);
+        }
+        if self.has_unwritten_share_topics {
+            self.write(ModernRecord::ShareTopics(Some(self.share_topics.clone())), change);
         }
         // A tick visits every member, so a large group ticks less often.
         let earliest = now.after(Duration::from_millis(self.members.len() as u64 / 10));

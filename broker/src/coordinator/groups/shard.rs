@@ -263,7 +263,8 @@ impl GroupShard {
         self.groups.get(group_id).map(|scheduled| &scheduled.group)
     }
 
-    fn is_modern(&self, group_id: &str) -> bool {
+    /// Whether this id belongs to a consumer group or a share group.
+    pub(crate) fn is_modern(&self, group_id: &str) -> bool {
         matches!(self.group(group_id), Some(AnyGroup::Modern(_)))
     }
 

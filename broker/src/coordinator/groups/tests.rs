@@ -8,6 +8,7 @@ mod harness;
 mod joining;
 mod leaving;
 mod memory;
+mod modern;
 mod offset_properties;
 mod properties;
 mod restart;

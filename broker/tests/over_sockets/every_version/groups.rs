@@ -11,9 +11,10 @@ use pillion_wire::messages::offset_fetch::{
 use pillion_wire::messages::sync_group::SyncGroupRequestAssignment;
 use pillion_wire::messages::txn_offset_commit::{TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic};
 use pillion_wire::messages::{
-    DeleteGroupsRequest, DescribeGroupsRequest, FindCoordinatorRequest, HeartbeatRequest, JoinGroupRequest,
-    JoinGroupResponse, LeaveGroupRequest, ListGroupsRequest, OffsetCommitRequest, OffsetDeleteRequest,
-    OffsetFetchRequest, SyncGroupRequest, TxnOffsetCommitRequest,
+    ConsumerGroupDescribeRequest, ConsumerGroupHeartbeatRequest, DeleteGroupsRequest, DescribeGroupsRequest,
+    FindCoordinatorRequest, HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest,
+    ListGroupsRequest, OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, ShareGroupDescribeRequest,
+    ShareGroupHeartbeatRequest, SyncGroupRequest, TxnOffsetCommitRequest,
 };
 
 use super::World;
@@ -39,6 +40,32 @@ pub(super) fn ask(world: &mut World) {
     world.ask(delete, |version, answer| assert_eq!(answer.results[0].error_code, 69, "version {version}"));
     offset_delete(world);
     txn_offset_commit(world);
+    consumer_and_share_groups(world);
+}
+
+fn consumer_and_share_groups(world: &mut World) {
+    let topics = || Some(vec!["held".to_owned(), "missing".to_owned()]);
+    let join = |version| ConsumerGroupHeartbeatRequest {
+        group_id: format!("consumer-{version}"),
+        member_id: "member".to_owned(),
+        rebalance_timeout_ms: 30_000,
+        subscribed_topic_names: topics(),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    world.ask(join, |_, answer| assert_eq!(answer.assignment.unwrap().topic_partitions.len(), 1));
+    let join = |_| ShareGroupHeartbeatRequest {
+        group_id: "share".to_owned(),
+        member_id: "member".to_owned(),
+        subscribed_topic_names: topics(),
+        ..Default::default()
+    };
+    world.ask(join, |_, answer| assert_eq!(answer.assignment.unwrap().topic_partitions.len(), 1));
+    let groups = || vec!["consumer-0".to_owned(), "share".to_owned()];
+    let describe = |_| ConsumerGroupDescribeRequest { group_ids: groups(), include_authorized_operations: true };
+    world.ask(describe, |_, answer| assert!(answer.groups.iter().map(|group| group.error_code).eq([0, 69])));
+    let describe = |_| ShareGroupDescribeRequest { group_ids: groups(), include_authorized_operations: true };
+    world.ask(describe, |_, answer| assert!(answer.groups.iter().map(|group| group.error_code).eq([69, 0])));
 }
 
 fn find_coordinator(world: &mut World) {

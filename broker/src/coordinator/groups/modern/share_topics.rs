@@ -4,12 +4,17 @@
 //! that is not listed, and cannot read a listed partition that has none.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use pillion_wire::ErrorCode;
 use uuid::Uuid;
 
 use super::record::{ModernRecord, ShareTopic, sorted};
 use super::{Change, ModernGroup};
+
+/// Each change rewrites the whole list. Above this size, the additions of fetches are collected for [`WRITE_DELAY`].
+const IMMEDIATE_BYTES_MAX: usize = 1_024;
+const WRITE_DELAY: Duration = Duration::from_millis(100);
 
 /// A change to the list. Topics are given as id, name and partitions.
 #[derive(Clone, Debug)]
@@ -29,7 +34,8 @@ impl ModernGroup {
         request: ShareTopicsChange,
         change: &mut Change<'_>,
     ) -> Result<i32, ErrorCode> {
-        if !self.members.is_empty() && !matches!(request, ShareTopicsChange::Initialized(_)) {
+        let is_fetch = matches!(request, ShareTopicsChange::Initialized(_));
+        if !self.members.is_empty() && !is_fetch {
             return Err(ErrorCode::NonEmptyGroup);
         }
         let mut topics: BTreeMap<_, _> = self.share_topics.iter().map(|topic| (topic.id, topic.clone())).collect();
@@ -44,7 +50,14 @@ impl ModernGroup {
         }
         let topics: Vec<_> =
             topics.into_values().filter(|topic| change.limits.cluster.topic_name(topic.id).is_some()).collect();
-        if topics != self.share_topics {
+        if topics == self.share_topics {
+            return Ok(self.epoch);
+        }
+        if is_fetch && topics.iter().map(ShareTopic::bytes).sum::<usize>() > IMMEDIATE_BYTES_MAX {
+            self.apply(ModernRecord::ShareTopics(Some(topics)));
+            self.has_unwritten_share_topics = true;
+            self.wake_by(change.now.monotonic.after(WRITE_DELAY));
+        } else {
             self.write(ModernRecord::ShareTopics(Some(topics)), change);
         }
         Ok(self.epoch)

@@ -156,8 +156,8 @@ impl GroupShard {
         let AnyGroup::Modern(group) = &mut self.groups.get_mut(group_id)?.group else { return None };
         let mut change = Change { limits: &self.limits, now, records: Vec::new() };
         let result = handle(group, &mut change);
-        let records = GroupRecord::modern(group_id, group.kind(), change.records).collect();
-        match group.downgraded(&self.limits, now.wall_ms) {
+        let records: Vec<_> = GroupRecord::modern(group_id, group.kind(), change.records).collect();
+        match records.first().and_then(|_| group.downgraded(&self.limits, now.wall_ms)) {
             Some(metadata) => self.convert_to_classic(group_id, records, metadata, now, actions),
             None => self.held.write(group_id, records, actions),
         }
