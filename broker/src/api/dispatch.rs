@@ -117,7 +117,6 @@ pub(crate) static APIS: &[Api] = &[
     api!(DescribeLogDirsRequest, handlers::describe_log_dirs::handle),
     api!(SaslAuthenticateRequest, handlers::sasl_authenticate::handle),
     api!(CreatePartitionsRequest, handlers::create_partitions::handle),
-    api!(DescribeDelegationTokenRequest, handlers::describe_delegation_token::handle),
     api!(DeleteGroupsRequest, handlers::delete_groups::handle),
     api!(ElectLeadersRequest, handlers::elect_leaders::handle),
     api!(IncrementalAlterConfigsRequest, handlers::incremental_alter_configs::handle),

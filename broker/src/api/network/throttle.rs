@@ -11,11 +11,11 @@ use bytes::BytesMut;
 use pillion_wire::ApiMessage;
 use pillion_wire::frame::RequestHeader;
 use pillion_wire::messages::{
-    ApiVersionsRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest,
-    DescribeDelegationTokenRequest, DescribeGroupsRequest, DescribeQuorumRequest, FetchRequest, FindCoordinatorRequest,
-    HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, ListGroupsRequest, ListOffsetsRequest, MetadataRequest,
-    OffsetCommitRequest, OffsetDeleteRequest, OffsetFetchRequest, ProduceRequest, SaslAuthenticateRequest,
-    SaslHandshakeRequest, ShareFetchRequest, SyncGroupRequest, WriteTxnMarkersRequest,
+    ApiVersionsRequest, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeGroupsRequest,
+    DescribeQuorumRequest, FetchRequest, FindCoordinatorRequest, HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest,
+    ListGroupsRequest, ListOffsetsRequest, MetadataRequest, OffsetCommitRequest, OffsetDeleteRequest,
+    OffsetFetchRequest, ProduceRequest, SaslAuthenticateRequest, SaslHandshakeRequest, ShareFetchRequest,
+    SyncGroupRequest, WriteTxnMarkersRequest,
 };
 
 use super::response_queue::Part;
@@ -38,7 +38,7 @@ enum Field {
 impl Field {
     fn of(key: i16, version: i16) -> Option<Self> {
         let since = match key {
-            ProduceRequest::KEY | DescribeDelegationTokenRequest::KEY => return Some(Self::Last),
+            ProduceRequest::KEY => return Some(Self::Last),
             OffsetDeleteRequest::KEY => return Some(Self::At(size_of::<i16>())),
             WriteTxnMarkersRequest::KEY | DescribeQuorumRequest::KEY => return None,
             FindCoordinatorRequest::KEY

@@ -57,6 +57,7 @@ const SESSION: [i64; 3] = [1, 45_000, 60_000];
 const HEARTBEAT: [i64; 3] = [1, 5_000, 15_000];
 const ASSIGNMENT: [i64; 3] = [0, 0, 15_000];
 const ANY_TEXT: Values = Values::Text(|_| true, "at most 256 bytes");
+const BATCHING: &str = "the longest time for which a large group batches changes before it computes an assignment";
 const NO_TUNING: &str = "no effect: it tunes Apache Kafka's assignors";
 const NO_STREAMS: &str = "no effect: streams groups are not supported";
 
@@ -68,7 +69,7 @@ pub(crate) const GROUP_CONFIG_KEYS: &[GroupConfigKey] = &[
         "the time without a heartbeat after which a member of a consumer group is removed",
     ),
     number("consumer.heartbeat.interval.ms", "5000", HEARTBEAT, "the heartbeat interval of a consumer group's members"),
-    number("consumer.assignment.interval.ms", "1000", ASSIGNMENT, NO_TUNING),
+    number("consumer.assignment.interval.ms", "1000", ASSIGNMENT, BATCHING),
     boolean("consumer.assignor.offload.enable", "true", NO_TUNING),
     number(
         "share.session.timeout.ms",
@@ -114,7 +115,7 @@ pub(crate) const GROUP_CONFIG_KEYS: &[GroupConfigKey] = &[
         "whether the records of open and aborted transactions are delivered",
     ),
     boolean("share.renew.acknowledge.enable", "true", "whether share consumers may renew their locks"),
-    number("share.assignment.interval.ms", "1000", ASSIGNMENT, NO_TUNING),
+    number("share.assignment.interval.ms", "1000", ASSIGNMENT, BATCHING),
     boolean("share.assignor.offload.enable", "true", NO_TUNING),
     text(
         DEAD_LETTER_TOPIC,

@@ -21,11 +21,13 @@ use super::topic::ConfigChange;
 #[derive(Debug, Clone)]
 pub(crate) struct GroupConfig {
     entries: BTreeMap<&'static str, String>,
-    /// `None` where the broker's setting applies, as for the next three.
+    /// `None` where the broker's setting applies, as for the next five.
     pub(crate) consumer_session_timeout: Option<Duration>,
     pub(crate) consumer_heartbeat_interval: Option<Duration>,
     pub(crate) share_session_timeout: Option<Duration>,
     pub(crate) share_heartbeat_interval: Option<Duration>,
+    pub(crate) consumer_assignment_interval: Option<Duration>,
+    pub(crate) share_assignment_interval: Option<Duration>,
     pub(crate) share: ShareConfig,
 }
 
@@ -132,6 +134,8 @@ impl GroupConfig {
         Self {
             consumer_session_timeout: own_duration("consumer.session.timeout.ms"),
             consumer_heartbeat_interval: own_duration("consumer.heartbeat.interval.ms"),
+            consumer_assignment_interval: own_duration("consumer.assignment.interval.ms"),
+            share_assignment_interval: own_duration("share.assignment.interval.ms"),
             share_session_timeout: own_duration("share.session.timeout.ms"),
             share_heartbeat_interval: own_duration("share.heartbeat.interval.ms"),
             share,

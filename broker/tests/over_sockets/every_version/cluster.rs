@@ -14,10 +14,10 @@ use pillion_wire::messages::update_features::FeatureUpdateKey;
 use pillion_wire::messages::{
     AlterClientQuotasRequest, AlterPartitionReassignmentsRequest, AlterReplicaLogDirsRequest,
     AlterUserScramCredentialsRequest, CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest,
-    DescribeClientQuotasRequest, DescribeDelegationTokenRequest, DescribeLogDirsRequest, DescribeQuorumRequest,
-    DescribeTopicPartitionsRequest, DescribeUserScramCredentialsRequest, ElectLeadersRequest,
-    ListConfigResourcesRequest, ListPartitionReassignmentsRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
-    UpdateFeaturesRequest, describe_quorum,
+    DescribeClientQuotasRequest, DescribeLogDirsRequest, DescribeQuorumRequest, DescribeTopicPartitionsRequest,
+    DescribeUserScramCredentialsRequest, ElectLeadersRequest, ListConfigResourcesRequest,
+    ListPartitionReassignmentsRequest, SaslAuthenticateRequest, SaslHandshakeRequest, UpdateFeaturesRequest,
+    describe_quorum,
 };
 
 use super::World;
@@ -126,7 +126,6 @@ fn security(world: &mut World) {
     answered_with(world, &deletion, |answer| answer.filter_results[0].error_code, 54);
     let no_entity = AlterClientQuotasRequest { entries: vec![Default::default()], validate_only: false };
     answered_with(world, &no_entity, |answer| answer.entries[0].error_code, 42);
-    answered_with(world, &DescribeDelegationTokenRequest { owners: None }, |answer| answer.error_code, 64);
     let users = Some(vec![UserName { name: "nobody".to_owned() }]);
     let credentials = DescribeUserScramCredentialsRequest { users };
     answered_with(world, &credentials, |answer| answer.results[0].error_code, 91);

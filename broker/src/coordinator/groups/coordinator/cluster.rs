@@ -36,14 +36,20 @@ impl Cluster for BrokerCluster {
 
     fn timing(&self, group_id: &str, kind: Kind, defaults: Timing) -> Timing {
         let config = self.group_configs.get(group_id);
-        let (session_timeout, heartbeat_interval) = match kind {
-            Kind::Consumer => (config.consumer_session_timeout, config.consumer_heartbeat_interval),
-            Kind::Share => (config.share_session_timeout, config.share_heartbeat_interval),
+        let (session_timeout, heartbeat_interval, assignment_interval) = match kind {
+            Kind::Consumer => (
+                config.consumer_session_timeout,
+                config.consumer_heartbeat_interval,
+                config.consumer_assignment_interval,
+            ),
+            Kind::Share => {
+                (config.share_session_timeout, config.share_heartbeat_interval, config.share_assignment_interval)
+            }
         };
         Timing {
             session_timeout: session_timeout.unwrap_or(defaults.session_timeout),
             heartbeat_interval: heartbeat_interval.unwrap_or(defaults.heartbeat_interval),
-            ..defaults
+            assignment_interval: assignment_interval.unwrap_or(defaults.assignment_interval),
         }
     }
 }
