@@ -1,7 +1,10 @@
-//! The parsers of JAAS lines and principal mapping rules.
+//! The parsers of JAAS lines and principal mapping rules, and the warning about open listeners.
 
-use super::jaas;
+use std::io::Read;
+
 use super::principal_mapping::PrincipalMapping;
+use super::{ListenerSecurity, jaas};
+use crate::config::BrokerConfig;
 
 #[test]
 fn a_jaas_line_has_quotes_escapes_comments_and_several_modules() {
@@ -35,4 +38,21 @@ fn the_first_rule_that_matches_the_whole_subject_gives_the_name() {
     for invalid in ["default", "DEFAULTS", "RULE:a/b", "RULE:(/b/", "RULE:(?=a)/b/"] {
         assert!(PrincipalMapping::parse(invalid).is_err(), "{invalid}");
     }
+}
+
+#[test]
+fn only_a_listener_beyond_loopback_without_authentication_causes_a_warning() {
+    let warns = |name: &str, address: &str| {
+        let mut config = BrokerConfig::new("", "");
+        config.set("sasl.enabled.mechanisms", "SCRAM-SHA-512").unwrap();
+        let listener = ListenerSecurity::load(&config, name).unwrap();
+        let (mut file, mut log) = (tempfile::NamedTempFile::new().unwrap(), String::new());
+        let subscriber = tracing_subscriber::fmt().with_writer(file.reopen().unwrap()).finish();
+        tracing::subscriber::with_default(subscriber, || listener.warn_if_open(address.parse().unwrap()));
+        file.read_to_string(&mut log).unwrap();
+        log.contains("without authentication")
+    };
+    assert!(warns("PLAINTEXT", "0.0.0.0:9092") && warns("PLAINTEXT", "[::]:9092"));
+    assert!(!warns("PLAINTEXT", "127.0.0.1:9092") && !warns("PLAINTEXT", "[::1]:9092"));
+    assert!(!warns("SASL_PLAINTEXT", "0.0.0.0:9092"));
 }
