@@ -37,6 +37,7 @@ pub use security::authentication::{InternalAccess, SecurityConfigError};
 pub use server::descriptors::reserve_descriptors;
 pub use server::kafka_directory::{AdoptionError, MetadataRecordError};
 pub use server::leftovers::LeftoversError;
+pub use server::observer::enforcement::EnforcementSnapshot;
 pub use server::observer::{BrokerObserver, ShareSnapshot, Unready};
 pub use server::start::{Broker, RunningBroker, StartError, StopError};
 pub use storage::data_directory::DataDirectoryError;

@@ -108,6 +108,34 @@ groups:
         annotations:
           summary: "Connector {{ $labels.connector }} repeatedly loses its connection to PostgreSQL"
           description: "Check both logs for a network timeout, a restarting server, or another connector that uses the same slot."
+      - alert: PillionCertificateExpiring
+        expr: pillion_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "The certificate of listener {{ $labels.listener }} on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          description: "Replace its files. If they are new, pillion's log reports why they were not loaded."
+      - alert: PillionAuthenticationFailures
+        expr: increase(pillion_broker_authentication_failures_total[10m]) > 20
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Clients repeatedly fail to authenticate to {{ $labels.instance }}"
+          description: "A client has a wrong password or certificate, or somebody is guessing passwords. The log has the addresses."
+      - alert: PillionAuthorizationDenials
+        expr: increase(pillion_broker_authorization_denials_total[10m]) > 20
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "ACLs repeatedly deny requests on {{ $labels.instance }}"
+          description: "The log names the user, the operation and the resource. Grant the permission, or fix the client."
+      - alert: PillionClientsThrottled
+        expr: rate(pillion_broker_throttle_seconds_total[10m]) > 0.5
+        for: 30m
+        labels: { severity: info }
+        annotations:
+          summary: "Quotas keep delaying clients of {{ $labels.instance }}"
+          description: "`pillion quota list` shows the quotas. Raise the one that is too low, or slow the client down."
       - alert: PillionFileDescriptors
         expr: process_open_fds{job="pillion"} / process_max_fds{job="pillion"} > 0.8
         for: 10m

@@ -1,5 +1,6 @@
 //! Looks at a running broker from outside, without keeping it alive.
 
+pub(crate) mod enforcement;
 mod listing;
 mod share_groups;
 mod visibility;

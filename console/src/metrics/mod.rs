@@ -7,6 +7,7 @@ mod broker;
 mod connectors;
 mod groups;
 mod process;
+mod security;
 mod topics;
 
 use std::ops::ControlFlow;
@@ -101,6 +102,7 @@ fn scrape(watched: &Watched, bytes: usize) -> String {
     if let Some(seen) = watched.broker().and_then(|broker| broker.share_groups()) {
         groups::write_share_totals(&mut exposition, &seen);
     }
+    security::write(&mut exposition, watched);
     connectors::write(&mut exposition, &watched.connectors());
     process::write(&mut exposition);
     exposition.finish()

@@ -1,0 +1,28 @@
+//! Counts of what the ACLs and the quotas have held back.
+
+use std::time::Duration;
+
+use super::BrokerObserver;
+
+/// The effect of ACLs and quotas since the broker started.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct EnforcementSnapshot {
+    /// Operations that the authorizer denied. Filtered listings do not count.
+    pub denials: u64,
+    /// Requests that exceeded a quota.
+    pub throttled_requests: u64,
+    /// The sum of their throttle times.
+    pub throttle_time: Duration,
+}
+
+impl BrokerObserver {
+    /// The counts of denials and of throttling; `None` once the broker has stopped.
+    #[must_use]
+    pub fn enforcement(&self) -> Option<EnforcementSnapshot> {
+        let state = self.state.upgrade()?;
+        let denials = state.authorizer.as_ref().map_or(0, |authorizer| authorizer.denials());
+        let (throttled_requests, throttle_time) = state.quotas.throttled();
+        Some(EnforcementSnapshot { denials, throttled_requests, throttle_time })
+    }
+}
