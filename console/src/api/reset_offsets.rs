@@ -86,6 +86,7 @@ async fn commit(client: &Client, group: &str, offsets: Vec<CommittedOffset>) -> 
         {
             has_members()
         }
+        GroupError::NotCommitted { code } => ApiError::of_cluster(Some(code), &error),
         other => ApiError::upstream(&other),
     })
 }

@@ -31,6 +31,8 @@ pub(crate) struct Scene {
 pub(crate) struct Answer {
     pub(crate) status: u16,
     pub(crate) head: String,
+    /// The value of `Set-Cookie`, in its original case.
+    pub(crate) cookie: Option<String>,
     pub(crate) body: String,
 }
 
@@ -173,5 +175,6 @@ pub(crate) async fn request(console: &Console, head: &str, body: &str) -> Answer
     let text = tokio::time::timeout(PATIENCE, asked).await.unwrap();
     let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no answer: {text:?}"));
     let status = head.split(' ').nth(1).unwrap().parse().unwrap();
-    Answer { status, head: head.to_lowercase(), body: body.to_owned() }
+    let cookie = head.lines().find_map(|line| line.strip_prefix("set-cookie: ")).map(str::to_owned);
+    Answer { status, head: head.to_lowercase(), cookie, body: body.to_owned() }
 }
