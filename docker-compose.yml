@@ -18,6 +18,12 @@
 #
 # To add Prometheus at http://localhost:9090: docker compose --profile metrics up --build --wait
 #
+# To run only a broker with TLS, SCRAM and ACLs on 127.0.0.1:9093, and its console on https://localhost:9183:
+#
+#   docker compose up --build --wait secure
+#   docker compose cp secure:/var/lib/pillion/security ./security      ca.pem, and admin's password in users.txt
+#   docker compose exec secure pillion user create alice --generate
+#
 # Ports are published on 127.0.0.1 only. To change them, set KAFKA_PORT, SHOP_PORT, PILLION_PORT, JAEGER_PORT,
 # POSTGRES_PORT, OTLP_GRPC_PORT, OTLP_HTTP_PORT or PROMETHEUS_PORT.
 
@@ -227,6 +233,48 @@ services:
       interval: 5s
       timeout: 20s
 
+  # Only with `--profile secure`, or by name. The first start creates a development CA, a certificate and the user admin.
+  secure-init:
+    image: pillion:${PILLION_BUILD_PROFILE:-demo}
+    build: { context: ., args: { PROFILE: "${PILLION_BUILD_PROFILE:-demo}" } }
+    profiles: [secure]
+    mem_limit: 64m
+    command: [security, init, /var/lib/pillion/security, --host=127.0.0.1, --host=secure, --port=9093, --if-not-exists]
+    volumes:
+      - secure:/var/lib/pillion
+
+  # The host connects to 127.0.0.1:9093, and other containers to secure:9092.
+  secure:
+    image: pillion:${PILLION_BUILD_PROFILE:-demo}
+    pull_policy: never # secure-init builds it
+    profiles: [secure]
+    mem_limit: 64m
+    command:
+      - broker
+      - --config=/var/lib/pillion/security/server.properties
+      - --data-dir=/var/lib/pillion/data
+      - --listener=SASL_SSL://0.0.0.0:9093
+      - --listener=INTERNAL://0.0.0.0:9092=secure:9092
+      - --set=listener.security.protocol.map=INTERNAL:SASL_SSL
+      - --set=ui.listen=0.0.0.0:9180
+      - --set=ui.allowed.hosts=secure
+      - --set=ui.ssl.certificate.location=/var/lib/pillion/security/broker.pem
+      - --set=ui.ssl.key.location=/var/lib/pillion/security/broker.key
+    environment:
+      # For `docker compose exec secure pillion …`, which then connects as admin.
+      PILLION_BOOTSTRAP: 127.0.0.1:9093
+      PILLION_COMMAND_CONFIG: /var/lib/pillion/security/client.properties
+    volumes:
+      - secure:/var/lib/pillion
+    ports:
+      - 127.0.0.1:9093:9093
+      - 127.0.0.1:9183:9180
+    depends_on:
+      secure-init: { condition: service_completed_successfully }
+    healthcheck:
+      <<: *probe
+      test: [CMD, pillion, health]
+
   # Only with `--profile metrics`.
   prometheus:
     image: prom/prometheus:v3.5.0
@@ -279,6 +327,7 @@ services:
 
 volumes:
   pillion:
+  secure:
   kafka:
   customer-db:
   order-db:

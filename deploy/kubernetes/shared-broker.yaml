@@ -1,12 +1,57 @@
-# One broker for several services, each with its own connector as a sidecar and three replicas.
+# One secured broker for several services, each with its own connector as a sidecar and three replicas. Clients use TLS
+# and SCRAM, and each service and each connector is a user with its own ACLs. See docs/security.md.
+#
+# Replace the images `order` and `payment` with your services, and the ACLs of the Job with theirs. Then:
 #
 #   kubectl create secret generic order-database   --from-literal=url=postgresql://order:secret@order-db:5432/order
 #   kubectl create secret generic payment-database --from-literal=url=postgresql://payment:secret@payment-db:5432/payment
+#   kubectl create secret generic pillion-passwords $(for user in admin order order-connector payment payment-connector
+#     do echo "--from-literal=$user=$(openssl rand -hex 24)"; done)
 #   kubectl apply -f deploy/kubernetes/shared-broker.yaml
 #
+# The first four objects need cert-manager. Without it, remove them and create the secret pillion-broker-tls with
+# tls.crt, tls.key and ca.crt. The broker picks up a renewed certificate without a restart.
+#
 # One of a service's three connectors holds the replication slot. The others are standbys, which report ready and take
-# over when its pod fails. To use an Apache Kafka cluster, remove the first two objects and set
+# over when its pod fails. To use an Apache Kafka cluster, keep only the Job and the Deployments, and set
 # PILLION_BOOTSTRAP and KAFKA_BOOTSTRAP_SERVERS to its address.
+apiVersion: cert-manager.io/v1
+kind: Issuer
+metadata:
+  name: pillion-self-signed
+spec:
+  selfSigned: {}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata:
+  name: pillion-ca
+spec:
+  isCA: true
+  commonName: pillion-ca
+  secretName: pillion-ca
+  duration: 87600h
+  privateKey: { algorithm: ECDSA, size: 256, rotationPolicy: Never }
+  issuerRef: { name: pillion-self-signed }
+---
+apiVersion: cert-manager.io/v1
+kind: Issuer
+metadata:
+  name: pillion-ca
+spec:
+  ca: { secretName: pillion-ca }
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata:
+  name: pillion-broker
+spec:
+  commonName: pillion-broker
+  dnsNames: [pillion-broker]
+  secretName: pillion-broker-tls
+  privateKey: { algorithm: ECDSA, size: 256 }
+  issuerRef: { name: pillion-ca }
+---
 apiVersion: v1
 kind: Service
 metadata:
@@ -46,11 +91,36 @@ spec:
             - broker
             - --data-dir=/var/lib/pillion
             # The broker advertises the Service's name, not the pod's.
-            - --listener=SERVICE://0.0.0.0:9092=pillion-broker:9092
-            # Probes and Prometheus reach only health and metrics. The web console stays on the pod's loopback:
-            # kubectl port-forward pillion-broker-0 9180
+            - --listener=SASL_SSL://0.0.0.0:9092=pillion-broker:9092
+            - --set=ssl.keystore.location=/etc/pillion-tls/tls.crt
+            - --set=ssl.keystore.key.location=/etc/pillion-tls/tls.key
+            - --set=sasl.enabled.mechanisms=SCRAM-SHA-512
+            - --set=authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+            - --set=super.users=User:admin
+            # Probes and Prometheus reach only health and metrics. Add --set=ui.metrics.public=true for the series that
+            # name topics and groups, such as consumer lag. The web console needs a login, and stays on the pod's
+            # loopback: kubectl port-forward pillion-broker-0 9180
             - --set=ui.metrics.listen=0.0.0.0:9181
             - --set=ui.allowed.hosts=pillion-broker,*.svc,*.svc.cluster.local
+          env:
+            - name: ADMIN_PASSWORD
+              valueFrom:
+                secretKeyRef: { name: pillion-passwords, key: admin }
+            - name: ORDER_PASSWORD
+              valueFrom:
+                secretKeyRef: { name: pillion-passwords, key: order }
+            - name: ORDER_CONNECTOR_PASSWORD
+              valueFrom:
+                secretKeyRef: { name: pillion-passwords, key: order-connector }
+            - name: PAYMENT_PASSWORD
+              valueFrom:
+                secretKeyRef: { name: pillion-passwords, key: payment }
+            - name: PAYMENT_CONNECTOR_PASSWORD
+              valueFrom:
+                secretKeyRef: { name: pillion-passwords, key: payment-connector }
+            # A changed password applies at the next start. A password must not contain a comma.
+            - name: PILLION_SASL_SCRAM_USERS
+              value: "admin=$(ADMIN_PASSWORD),order=$(ORDER_PASSWORD),order-connector=$(ORDER_CONNECTOR_PASSWORD),payment=$(PAYMENT_PASSWORD),payment-connector=$(PAYMENT_CONNECTOR_PASSWORD)"
           ports:
             - { name: kafka, containerPort: 9092 }
             - { name: metrics, containerPort: 9181 }
@@ -74,13 +144,76 @@ spec:
             capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: log, mountPath: /var/lib/pillion }
+            - { name: tls, mountPath: /etc/pillion-tls, readOnly: true }
+      volumes:
+        - name: tls
+          secret: { secretName: pillion-broker-tls, defaultMode: 0440 }
   volumeClaimTemplates:
     - metadata:
         name: log
       spec:
         accessModes: [ReadWriteOnce]
+        # For encryption at rest, set storageClassName to a class with encrypted volumes.
         resources:
           requests: { storage: 10Gi }
+---
+# Grants the ACLs, and can be repeated. Until it has run, the connectors retry.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: pillion-acls
+spec:
+  ttlSecondsAfterFinished: 600
+  template:
+    spec:
+      restartPolicy: OnFailure
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        seccompProfile: { type: RuntimeDefault }
+      containers:
+        # Add --system-id to keep connectors of different PostgreSQL servers out of each other's progress topics.
+        - name: order-connector
+          image: pillion:0.1.0
+          args: [acl, grant, order-connector, --connector, --event-topic=outbox.event.order, --retry, --timeout=2m]
+          env: &admin
+            - { name: PILLION_BOOTSTRAP, value: "pillion-broker:9092" }
+            - { name: PILLION_SECURITY_PROTOCOL, value: "SASL_SSL" }
+            - { name: PILLION_SSL_CA_LOCATION, value: "/etc/pillion-tls/ca.crt" }
+            - { name: PILLION_SASL_MECHANISM, value: "SCRAM-SHA-512" }
+            - { name: PILLION_SASL_USERNAME, value: "admin" }
+            - name: PILLION_SASL_PASSWORD
+              valueFrom:
+                secretKeyRef: { name: pillion-passwords, key: admin }
+          securityContext: &restricted
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          volumeMounts: &ca
+            - { name: ca, mountPath: /etc/pillion-tls, readOnly: true }
+        - name: payment-connector
+          image: pillion:0.1.0
+          args: [acl, grant, payment-connector, --connector, --event-topic=outbox.event.payment, --retry, --timeout=2m]
+          env: *admin
+          securityContext: *restricted
+          volumeMounts: *ca
+        - name: order
+          image: pillion:0.1.0
+          args: [acl, grant, order, --consume=outbox.event.payment, --group=order, --retry, --timeout=2m]
+          env: *admin
+          securityContext: *restricted
+          volumeMounts: *ca
+        - name: payment
+          image: pillion:0.1.0
+          args: [acl, grant, payment, --consume=outbox.event.order, --group=payment, --retry, --timeout=2m]
+          env: *admin
+          securityContext: *restricted
+          volumeMounts: *ca
+      volumes:
+        # Only the CA's certificate, not the broker's key.
+        - name: ca
+          secret: { secretName: pillion-broker-tls, items: [{ key: ca.crt, path: ca.crt }] }
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -118,6 +251,13 @@ spec:
               valueFrom:
                 secretKeyRef: { name: order-database, key: url }
             - { name: PILLION_BOOTSTRAP, value: "pillion-broker:9092" }
+            - { name: PILLION_SECURITY_PROTOCOL, value: "SASL_SSL" }
+            - { name: PILLION_SSL_CA_LOCATION, value: "/etc/pillion-tls/ca.crt" }
+            - { name: PILLION_SASL_MECHANISM, value: "SCRAM-SHA-512" }
+            - { name: PILLION_SASL_USERNAME, value: "order-connector" }
+            - name: PILLION_SASL_PASSWORD
+              valueFrom:
+                secretKeyRef: { name: pillion-passwords, key: order-connector }
           ports:
             - { name: metrics, containerPort: 9181 }
           # The service starts once the slot keeps its events, even if the broker is down or the connector is paused.
@@ -139,19 +279,28 @@ spec:
           volumeMounts:
             # TLS to PostgreSQL needs a temporary directory for a Unix socket.
             - { name: scratch, mountPath: /tmp }
+            - { name: ca, mountPath: /etc/pillion-tls, readOnly: true }
       volumes:
         - name: scratch
           emptyDir: { medium: Memory, sizeLimit: 1Mi }
+        # Only the CA's certificate, not the broker's key.
+        - name: ca
+          secret: { secretName: pillion-broker-tls, items: [{ key: ca.crt, path: ca.crt }] }
       containers:
         - name: order
-          image: pillion-saga:0.1.0
-          args: [order]
+          image: order:1.0.0 # your service, which passes these variables to its Kafka client
           env:
             - name: DATABASE_URL
               valueFrom:
                 secretKeyRef: { name: order-database, key: url }
             - { name: KAFKA_BOOTSTRAP_SERVERS, value: "pillion-broker:9092" }
-            - { name: HTTP_LISTEN, value: "0.0.0.0:8080" }
+            - { name: KAFKA_SECURITY_PROTOCOL, value: "SASL_SSL" }
+            - { name: KAFKA_SSL_CA_LOCATION, value: "/etc/pillion-tls/ca.crt" }
+            - { name: KAFKA_SASL_MECHANISM, value: "SCRAM-SHA-512" }
+            - { name: KAFKA_SASL_USERNAME, value: "order" }
+            - name: KAFKA_SASL_PASSWORD
+              valueFrom:
+                secretKeyRef: { name: pillion-passwords, key: order }
           ports:
             - { name: service, containerPort: 8080 }
           readinessProbe:
@@ -164,6 +313,8 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: ca, mountPath: /etc/pillion-tls, readOnly: true }
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -201,6 +352,13 @@ spec:
               valueFrom:
                 secretKeyRef: { name: payment-database, key: url }
             - { name: PILLION_BOOTSTRAP, value: "pillion-broker:9092" }
+            - { name: PILLION_SECURITY_PROTOCOL, value: "SASL_SSL" }
+            - { name: PILLION_SSL_CA_LOCATION, value: "/etc/pillion-tls/ca.crt" }
+            - { name: PILLION_SASL_MECHANISM, value: "SCRAM-SHA-512" }
+            - { name: PILLION_SASL_USERNAME, value: "payment-connector" }
+            - name: PILLION_SASL_PASSWORD
+              valueFrom:
+                secretKeyRef: { name: pillion-passwords, key: payment-connector }
           ports:
             - { name: metrics, containerPort: 9181 }
           # The service starts once the slot keeps its events, even if the broker is down or the connector is paused.
@@ -222,19 +380,28 @@ spec:
           volumeMounts:
             # TLS to PostgreSQL needs a temporary directory for a Unix socket.
             - { name: scratch, mountPath: /tmp }
+            - { name: ca, mountPath: /etc/pillion-tls, readOnly: true }
       volumes:
         - name: scratch
           emptyDir: { medium: Memory, sizeLimit: 1Mi }
+        # Only the CA's certificate, not the broker's key.
+        - name: ca
+          secret: { secretName: pillion-broker-tls, items: [{ key: ca.crt, path: ca.crt }] }
       containers:
         - name: payment
-          image: pillion-saga:0.1.0
-          args: [payment]
+          image: payment:1.0.0 # your service, which passes these variables to its Kafka client
           env:
             - name: DATABASE_URL
               valueFrom:
                 secretKeyRef: { name: payment-database, key: url }
             - { name: KAFKA_BOOTSTRAP_SERVERS, value: "pillion-broker:9092" }
-            - { name: HTTP_LISTEN, value: "0.0.0.0:8080" }
+            - { name: KAFKA_SECURITY_PROTOCOL, value: "SASL_SSL" }
+            - { name: KAFKA_SSL_CA_LOCATION, value: "/etc/pillion-tls/ca.crt" }
+            - { name: KAFKA_SASL_MECHANISM, value: "SCRAM-SHA-512" }
+            - { name: KAFKA_SASL_USERNAME, value: "payment" }
+            - name: KAFKA_SASL_PASSWORD
+              valueFrom:
+                secretKeyRef: { name: pillion-passwords, key: payment }
           ports:
             - { name: service, containerPort: 8080 }
           readinessProbe:
@@ -247,3 +414,5 @@ spec:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
             capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: ca, mountPath: /etc/pillion-tls, readOnly: true }

@@ -28,6 +28,7 @@ mod minimal_saga;
 mod outbox_examples;
 mod paused;
 mod saga;
+mod secured;
 mod several_connectors;
 mod shop;
 mod sidecar;

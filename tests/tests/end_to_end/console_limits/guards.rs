@@ -57,7 +57,11 @@ async fn the_shipped_deployments_restrict_hosts_and_probe_the_metrics_listener()
         let count = |words: &str| text.matches(words).count();
         let wanted =
             ["--set=ui.metrics.listen=0.0.0.0:9181", "--set=ui.allowed.hosts=", "metrics, containerPort: 9181"];
-        assert_eq!((wanted.map(count), count("ui.listen")), ([count("image: pillion:"); 3], 0), "{file}");
+        assert_eq!(
+            (wanted.map(count), count("ui.listen")),
+            ([count("image: pillion:") - count("args: [acl,"); 3], 0),
+            "{file}"
+        );
         let mut probes = text.lines().filter(|line| line.contains("/readyz"));
         ensure!(probes.all(|line| line.ends_with("metrics }")), "{file}");
     }

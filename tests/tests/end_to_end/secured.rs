@@ -1,0 +1,201 @@
+//! Secured processes: the shipped manifests with the real binary, and `pillion run` beside its own secured broker.
+
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use pillion_test_postgres::Server;
+use pillion_tests::program::{self, Program};
+use pillion_tests::waiting::wait_for;
+use rustix::process::Signal;
+use tokio::process::Command;
+
+use super::console::{console, get};
+
+const MANIFEST: &str = include_str!("../../../deploy/kubernetes/shared-broker.yaml");
+const COMPOSE: &str = include_str!("../../../docker-compose.yml");
+const INSERT: &str = "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload)
+                      VALUES (gen_random_uuid(), 'order', '42', 'Placed', '\"first event\"')";
+
+/// The lines of the first YAML block that starts with `heading`, trimmed and without comments.
+fn block<'a>(text: &'a str, heading: &str) -> Vec<&'a str> {
+    let indentation = |line: &str| line.len() - line.trim_start().len();
+    let mut lines = text.lines().skip_while(|line| line.trim() != heading);
+    let depth = indentation(lines.next().unwrap());
+    lines.take_while(|line| indentation(line) > depth).map(str::trim).filter(|line| !line.starts_with('#')).collect()
+}
+
+/// The list under `key`, in flow or block style.
+fn list<'a>(block: &[&'a str], key: &str) -> Vec<&'a str> {
+    let mut lines = block.iter().skip_while(|line| !line.starts_with(key));
+    match lines.next().unwrap().split_once('[') {
+        Some((_, items)) => items.trim_end_matches(']').split(", ").collect(),
+        None => lines.map_while(|line| line.strip_prefix("- ")).collect(),
+    }
+}
+
+/// A container's variables. A secret's value is `secret-` and its key.
+fn variables(block: &[&str]) -> Vec<(String, String)> {
+    let (mut found, mut name): (Vec<(String, String)>, _) = (Vec::new(), "");
+    for line in block {
+        let named = line.strip_prefix("- name: ").or_else(|| line.strip_prefix("- { name: "));
+        name = named.and_then(|rest| rest.split(',').next()).unwrap_or(name);
+        let literal = line.split_once("value: \"").and_then(|(_, rest)| rest.split('"').next()).map(str::to_owned);
+        let secret = line.split_once(", key: ").map(|(_, key)| format!("secret-{}", key.trim_end_matches(" }")));
+        if let Some(value) = literal.or(secret) {
+            let value = found.iter().fold(value, |value, (other, own)| value.replace(&format!("$({other})"), own));
+            found.push((name.to_owned(), value));
+        }
+    }
+    found
+}
+
+/// A command whose paths and addresses are replaced by those of this test.
+fn pillion(arguments: &[&str], variables: &[(String, String)], places: &[(&str, &str)]) -> Result<Command> {
+    let placed = |text: &str| places.iter().fold(text.to_owned(), |text, (from, to)| text.replace(from, to));
+    let mut command = program::command("pillion")?;
+    command.args(arguments.iter().map(|argument| placed(argument)));
+    command.envs(variables.iter().map(|(name, value)| (name, placed(value))));
+    Ok(command)
+}
+
+async fn succeeds(command: &mut Command) -> Result<String> {
+    let output = command.output().await?;
+    let text = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    ensure!(output.status.success(), "{:?}: {text}", command.as_std().get_args());
+    Ok(text)
+}
+
+async fn init(directory: &Path) -> Result<()> {
+    succeeds(program::command("pillion")?.args(["security", "init"]).arg(directory)).await.map(drop)
+}
+
+async fn until_ready(program: &Program, console: &str) -> Result<()> {
+    let ready = || async { Ok(get(console, "/readyz").await?.starts_with("HTTP/1.1 200").then_some(())) };
+    wait_for("readiness", ready).await.with_context(|| program.log())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_shared_broker_manifest_carries_an_event_to_the_one_service_that_may_read_it() -> Result<()> {
+    let (postgres, directory) = (Server::start().await?, tempfile::tempdir()?);
+    let root = directory.path().to_str().context("a path")?;
+    init(directory.path()).await?;
+    for (made, mounted) in [("broker.pem", "tls.crt"), ("broker.key", "tls.key"), ("ca.pem", "ca.crt")] {
+        std::fs::copy(directory.path().join(made), directory.path().join(mounted))?;
+    }
+    let (data, url) = (format!("{root}/data"), postgres.url());
+    let mut places = vec![
+        ("/etc/pillion-tls", root),
+        ("/var/lib/pillion", &data),
+        ("0.0.0.0:9092=pillion-broker:9092", "127.0.0.1:0"),
+        ("0.0.0.0:9181", "127.0.0.1:0"),
+        ("secret-url", &url),
+    ];
+    let local = ["--set=ui.listen=127.0.0.1:0"];
+    let container = block(MANIFEST, "- name: broker");
+    let arguments = [&list(&container, "args:"), &local[..], &["--set=log.min.free.bytes=0"]].concat();
+    let mut broker = Program::start("broker", pillion(&arguments, &variables(&container), &places)?).await?;
+    let address = broker.first_line().to_owned();
+    places.push(("pillion-broker:9092", &address));
+
+    let admin = variables(&block(MANIFEST, "- name: order-connector"));
+    for user in ["order-connector", "payment-connector", "order", "payment"] {
+        let container = block(MANIFEST, &format!("- name: {user}"));
+        succeeds(&mut pillion(&list(&container, "args:"), &admin, &places)?).await?;
+    }
+    let container = block(MANIFEST, "- name: connector");
+    let arguments = [&list(&container, "args:"), &local[..], &["--set=ui.login=true"]].concat();
+    let mut connector = Program::start_silent("connector", pillion(&arguments, &variables(&container), &places)?)?;
+    until_ready(&connector, &console(&connector).await?).await?;
+    postgres.connect().await?.batch_execute(INSERT).await?;
+
+    let consume = |service: &str| {
+        let deployment = MANIFEST.split("kind: Deployment").find(|text| text.contains(&format!("app: {service} ")));
+        let given = variables(&block(deployment.unwrap(), &format!("- name: {service}")));
+        let given: Vec<_> =
+            given.into_iter().map(|(name, value)| (name.replace("KAFKA_", "PILLION_"), value)).collect();
+        let arguments = ["consume", "outbox.event.order", "-b", &address, "--group", service, "-n", "1"];
+        pillion(&arguments, &given, &places)
+    };
+    let is_created = || async {
+        Ok(succeeds(&mut pillion(&["topic", "list"], &admin, &places)?)
+            .await?
+            .contains("outbox.event.order")
+            .then_some(()))
+    };
+    wait_for("the event's topic", is_created).await.with_context(|| connector.log())?;
+    ensure!(succeeds(&mut consume("payment")?).await?.contains("first event"));
+    let refused = succeeds(&mut consume("order")?).await.err().context("order reads its own events")?;
+    ensure!(refused.to_string().to_lowercase().contains("authoriz"), "{refused}");
+    for program in [&mut connector, &mut broker] {
+        ensure!(!program.log().contains("secret-"), "{}", program.log());
+        program.terminate().await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_compose_profile_starts_a_broker_that_health_and_status_can_check() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let places = [
+        ("/var/lib/pillion", directory.path().to_str().context("a path")?),
+        ("0.0.0.0:9093", "127.0.0.1:0"),
+        ("0.0.0.0:9092", "127.0.0.1:0"),
+        ("0.0.0.0:9180", "127.0.0.1:0"),
+    ];
+    for _start in 0..2 {
+        succeeds(&mut pillion(&list(&block(COMPOSE, "secure-init:"), "command:"), &[], &places)?).await?;
+    }
+    let service = block(COMPOSE, "secure:");
+    let given = service.iter().filter(|line| line.starts_with("PILLION_")).filter_map(|line| line.split_once(": "));
+    let given: Vec<_> = given.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let local = ["--set=advertised.listeners=SASL_SSL://127.0.0.1", "--set=log.min.free.bytes=0"];
+    let mut broker =
+        Program::start("secure", pillion(&[&list(&service, "command:"), &local[..]].concat(), &given, &places)?)
+            .await?;
+    let log = broker.log_with("console on https://").await?;
+    let address = log.split("console on https://").nth(1).context("an address")?;
+    let console: String =
+        address.chars().take_while(|character| character.is_ascii_digit() || ".:".contains(*character)).collect();
+    until_ready(&broker, &console).await?;
+    succeeds(&mut pillion(&["health", "--console", &console], &given, &places)?).await?;
+    let status = ["status", "--json", "-b", broker.first_line(), "--console", &console];
+    let status = succeeds(&mut pillion(&status, &given, &places)?).await?;
+    ensure!(status.contains("residentBytes"), "{status}");
+    broker.terminate().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn run_needs_no_credentials_for_its_own_broker_and_reloads_certificates_on_sighup() -> Result<()> {
+    let (postgres, directory) = (Server::start().await?, tempfile::tempdir()?);
+    let (first, second) = (directory.path().join("first"), directory.path().join("second"));
+    init(&first).await?;
+    init(&second).await?;
+    let url = postgres.url();
+    let places = [("DIR", first.to_str().context("a path")?), ("URL", &url)];
+    let run = "run --config=DIR/server.properties --data-dir=DIR/data --postgres=URL --auto-init \
+               --listener=SASL_SSL://127.0.0.1:0 --set=advertised.listeners=SASL_SSL://127.0.0.1 \
+               --set=ui.listen=127.0.0.1:0 --set=log.min.free.bytes=0 --set=kafka.environment=true";
+    let topics = [("KAFKA_CREATE_TOPICS".to_owned(), "outbox.event.order:1:1,initial:1:1".to_owned())];
+    let mut process = Program::start("run", pillion(&run.split(' ').collect::<Vec<_>>(), &topics, &places)?).await?;
+    let console = console(&process).await?;
+    until_ready(&process, &console).await?;
+    ensure!(get(&console, "/api/topics").await?.starts_with("HTTP/1.1 401"));
+    postgres.connect().await?.batch_execute(INSERT).await?;
+
+    let address = process.first_line().to_owned();
+    let as_admin = async |line: &str| {
+        let line = format!("{line} -b {address} --command-config DIR/client.properties");
+        succeeds(&mut pillion(&line.split(' ').collect::<Vec<_>>(), &[], &places)?).await
+    };
+    ensure!(as_admin("consume outbox.event.order -n 1").await?.contains("first event"));
+    ensure!(as_admin(&format!("status --json --console {console}")).await?.contains("residentBytes"));
+    as_admin("doctor --config=DIR/server.properties --postgres=URL").await?;
+
+    for name in ["broker.pem", "broker.key", "ca.pem"] {
+        std::fs::copy(second.join(name), first.join(name))?;
+    }
+    process.signal(Signal::HUP)?;
+    process.log_with("the configuration was reloaded").await?;
+    ensure!(as_admin("topic list").await?.contains("initial"));
+    process.terminate().await
+}
