@@ -9,6 +9,7 @@ mod batches;
 mod every_message;
 mod formats;
 mod frames;
+mod key_stores;
 mod messages;
 mod subscriptions;
 mod target;
@@ -24,5 +25,6 @@ pub fn targets() -> Vec<Target> {
     targets.extend(formats::targets());
     targets.extend(authentication::targets());
     targets.extend(messages::targets());
+    targets.push(key_stores::target());
     targets
 }
