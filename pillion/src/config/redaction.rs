@@ -9,7 +9,7 @@ use super::{kafka, keys};
 pub(crate) const HIDDEN: &str = "********";
 
 /// Endings of the names of keys and URL parameters whose values are secret.
-const SECRET_NAMES: [&str; 14] = [
+const SECRET_NAMES: [&str; 15] = [
     "password",
     "passwd",
     "passphrase",
@@ -23,6 +23,7 @@ const SECRET_NAMES: [&str; 14] = [
     "jaas.config",
     "key.pem",
     "keystore.key",
+    "token.command",
     "scram.users",
 ];
 

@@ -63,7 +63,9 @@ impl Tokens {
         if let Some(latest) = guard.as_ref().filter(is_current) {
             return latest.token.clone();
         }
-        let fetched = self.source.fetch(timeout).await;
+        // If the source hangs, the caller must have time left to use the token that is still valid.
+        let has_valid_token = guard.as_ref().is_some_and(|latest| started < latest.expires_at);
+        let fetched = self.source.fetch(if has_valid_token { timeout / 3 } else { timeout }).await;
         let now = Instant::now();
         let latest = match (fetched, guard.take()) {
             (Ok(token), _) => Latest {

@@ -261,8 +261,8 @@ fn replaces(key: &str, other: &str) -> bool {
         &["ssl.certificate.location", "ssl.certificate.pem", "ssl.keystore.certificate.chain", "ssl.keystore.location"],
         &["ssl.key.location", "ssl.key.pem", "ssl.keystore.key", "ssl.keystore.location"],
     ];
-    (key == "sasl.jaas.config" && matches!(other, "sasl.username" | "sasl.password"))
-        || SYNONYMS.iter().any(|keys| keys.contains(&key) && keys.contains(&other))
+    let is_login = matches!(other, "sasl.username" | "sasl.password") || other.starts_with("sasl.oauthbearer.client.");
+    (key == "sasl.jaas.config" && is_login) || SYNONYMS.iter().any(|keys| keys.contains(&key) && keys.contains(&other))
 }
 
 fn known(key: &str) -> Result<&'static str> {
