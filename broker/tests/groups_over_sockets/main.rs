@@ -6,6 +6,7 @@ mod consumer_protocol;
 mod life;
 mod member;
 mod offsets;
+mod share;
 mod static_members;
 #[path = "../over_sockets/support/mod.rs"]
 #[allow(dead_code, unused_imports, reason = "shared with the other tests over sockets, which use the rest")]

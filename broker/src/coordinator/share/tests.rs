@@ -1,1 +1,5 @@
-//! Tests.
+//! The share partitions' state machine, driven as its runtime drives it.
+
+mod behaviour;
+mod harness;
+mod properties;
