@@ -13,6 +13,7 @@ use crate::api::dispatch::{self, Parsed};
 use crate::api::network::frame_reader::Next;
 use crate::api::network::{FrameReader, RequestMemory};
 use crate::coordinator::groups::record_codec::{self, DecodedRecord};
+use crate::coordinator::share::record::StateRecord;
 use crate::coordinator::transactions;
 use crate::partition::validate::{Admission, Allowance, admit};
 use crate::security::authentication::principal_mapping::PrincipalMapping;
@@ -103,6 +104,8 @@ pub fn formats() -> Vec<Format> {
     let member = [&[8, 0, 5, 0, 1, b'g', 0, 1, b'm'][..], &[0, 0, 0, 0, 1, 1, 1, 0], &[0; 5], &[1, 0, 1, 0]].concat();
     let assignment =
         [&[8, 0, 8, 0, 1, b'g', 0, 1, b'm'][..], &[0; 11], &[2], &[7; 16], &[2], &[0; 5], &[1, 0]].concat();
+    // A share update with one state batch, all of whose numbers are zero.
+    let share_update = [&[25, 0, 1, 0, 1, b'g'][..], &[0; 20], &[0; 18], &[2], &[0; 21]].concat();
     let epochs = leader_epoch_checkpoint::encode(&[(0, 0), (3, 1042)]);
     let offsets = offset_checkpoint::encode([("orders", 0, 13), ("orders", 1, 7)]);
     let format = |name, example: &[u8], again| Format { name, example: example.to_vec(), again };
@@ -116,6 +119,7 @@ pub fn formats() -> Vec<Format> {
         format("partition-metadata", partition_metadata::encode(Uuid::from_u128(7)).as_bytes(), topic_id),
         format("producer-snapshot", &producer_snapshot::encode(&[]), producers),
         format("segment-name", names::log_file(42).as_bytes(), segment_name),
+        format("share-state-record", &share_update, share_state_record),
         format("transaction-index", &[0; transaction_index::ENTRY_BYTES], aborted_transaction),
         format("transaction-record", &transaction, transaction_record),
     ]
@@ -152,6 +156,12 @@ fn group_record(bytes: &[u8]) -> Option<Vec<u8>> {
     let DecodedRecord::Known(record) = record_codec::decode(&key, value.as_ref()).ok()? else { return None };
     let encoded = record_codec::encode(&record).ok()?;
     joined(&encoded.key, encoded.value.as_deref())
+}
+
+fn share_state_record(bytes: &[u8]) -> Option<Vec<u8>> {
+    let (key, value) = key_and_value(bytes)?;
+    let encoded = StateRecord::decode(&key, value.as_ref()).ok()?.encode().ok()?;
+    joined(encoded.key.as_deref()?, encoded.value.as_deref())
 }
 
 fn transaction_record(bytes: &[u8]) -> Option<Vec<u8>> {

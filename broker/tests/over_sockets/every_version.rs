@@ -3,6 +3,7 @@
 mod cluster;
 mod data;
 mod groups;
+mod share;
 mod topics;
 mod transactions;
 
@@ -73,6 +74,11 @@ const KAFKA_RANGES: &[(i16, RangeInclusive<i16>)] = &[
     (75, 0..=0),
     (76, 1..=1),
     (77, 1..=1),
+    (78, 1..=2),
+    (79, 1..=2),
+    (90, 0..=1),
+    (91, 0..=0),
+    (92, 0..=0),
 ];
 
 /// APIs the broker cannot do without in this slice.
@@ -132,6 +138,7 @@ fn every_advertised_version_is_answered() {
     groups::ask(&mut world);
     transactions::ask(&mut world);
     cluster::ask(&mut world);
+    share::ask(&mut world);
     world.ask(
         |_| ApiVersionsRequest {
             client_software_name: "tests".to_owned(),

@@ -26,7 +26,7 @@ struct Pure {
     but: Option<&'static str>,
 }
 
-const PURE: [Pure; 8] = [
+const PURE: [Pure; 9] = [
     Pure { folder: "wire/src/", also: &[], but: None },
     Pure { folder: "wire/derive/src/", also: &[], but: None },
     Pure { folder: "cdc/src/postgres/pgoutput/", also: &[], but: None },
@@ -50,6 +50,8 @@ const PURE: [Pure; 8] = [
         also: &[],
         but: Some("broker/src/coordinator/transactions/coordinator"),
     },
+    // The share partitions' state machine, likewise.
+    Pure { folder: "broker/src/coordinator/share/", also: &[], but: Some("broker/src/coordinator/share/coordinator") },
     // The example's saga: what it decides, its service carries out.
     Pure { folder: "examples/saga/src/order/saga", also: &[], but: None },
 ];

@@ -15,7 +15,9 @@ use pillion_wire::messages::{
 use super::consumer::{
     ACCEPT, Consumer, GROUP, GROUP_RESOURCE, SETTINGS, STATE_TOPIC, TOPIC, alter, configure, progress, queue,
 };
-use crate::support::{Client, TestBroker, batch, metadata, produce};
+use crate::support::{
+    Client, TestBroker, altered, batch, create_topic, delete_topic, metadata, produce, read_all, split,
+};
 
 fn alter_offset(client: &mut Client, start_offset: i64) -> i16 {
     let partitions = vec![AlterShareGroupOffsetsRequestPartition { partition_index: 0, start_offset }];
@@ -98,4 +100,31 @@ fn group_configs_are_validated_stored_listed_and_replaced() {
         vec![AlterConfigsResource { resource_type: GROUP_RESOURCE, resource_name: GROUP.into(), configs: vec![] }];
     assert_eq!(client.call(&AlterConfigsRequest { resources, validate_only: false }, 2).responses[0].error_code, 0);
     assert_eq!(describe(&mut client), ("5".to_owned(), 5, 0));
+}
+
+#[test]
+fn a_users_topic_with_the_state_topics_name_is_left_alone() {
+    // This release cannot create such a topic, so a similar one is renamed in the catalogue.
+    const SIMILAR: &[u8] = b"__share_group_statX";
+    let directory = tempfile::tempdir().unwrap();
+    let broker = TestBroker::start(directory.path(), &SETTINGS);
+    create_topic(&mut broker.client(), std::str::from_utf8(SIMILAR).unwrap(), 1, &[("retention.ms", "-1")]);
+    broker.stop();
+    let catalogue = directory.path().join("__pillion_catalogue-0/00000000000000000000.log");
+    let rename = |batch: bytes::Bytes| match batch.windows(SIMILAR.len()).position(|bytes| bytes == SIMILAR) {
+        Some(at) => altered(&batch, at, STATE_TOPIC.as_bytes()),
+        None => batch,
+    };
+    let renamed: Vec<_> = split(&std::fs::read(&catalogue).unwrap().into()).into_iter().map(rename).collect();
+    std::fs::write(&catalogue, renamed.concat()).unwrap();
+
+    let broker = TestBroker::start(directory.path(), &SETTINGS);
+    let (mut client, topic_id) = queue(&broker, &["a"]);
+    assert_eq!(produce(&mut client, STATE_TOPIC, 0, batch(&["mine"])).error_code, 0);
+    let mut consumer = Consumer::join(&broker, "a", topic_id);
+    let request = consumer.fetch_request(&[]);
+    let refused = consumer.client.call(&request, 2).responses[0].partitions[0].error_code;
+    assert_eq!((refused, read_all(&mut client, STATE_TOPIC, 0).len()), (ErrorCode::KafkaStorageError.code(), 1));
+    delete_topic(&mut client, STATE_TOPIC);
+    assert_eq!(consumer.fetch(), [(0, 1)]);
 }

@@ -87,14 +87,13 @@ fn records_that_reuse_lost_offsets_are_delivered() {
     for seed in 0..8 {
         let disk = SimulatedDisk::new();
         let broker = start_on(&disk, &settings);
-        let (mut client, topic_id) = queue(&broker, &["a", "b"]);
+        let (_, topic_id) = queue(&broker, &["a", "b"]);
         let mut consumer = Consumer::join(&broker, "a", topic_id);
         consumer.fetch();
         assert_eq!(consumer.acknowledge(&[(0, 1, &[ACCEPT])]), 0);
         broker.stop();
         let broker = start_on(&disk, &settings);
-        client = broker.client();
-        produce(&mut client, TOPIC, 0, batch(&["c", "d"]));
+        produce(&mut broker.client(), TOPIC, 0, batch(&["c", "d"]));
         consumer = Consumer::join(&broker, "a", topic_id);
         consumer.fetch();
         assert_eq!(consumer.acknowledge(&[(2, 3, &[ACCEPT])]), 0);

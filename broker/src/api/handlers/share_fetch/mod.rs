@@ -67,7 +67,7 @@ pub(crate) fn handle(mut call: Call, mut request: ShareFetchRequest) -> Flow {
     let parked = &call.resources.accounts.parked;
     let may_park = memory <= SMALL_FETCH_BYTES || parked.has_room(memory, 100);
     call.responder.hold(if may_park { parked } else { &call.resources.accounts.pending }.charge(memory));
-    let deadline = Instant::now() + if may_park { wait } else { Duration::ZERO };
+    let deadline = Instant::now() + if may_park && request.min_bytes > 0 { wait } else { Duration::ZERO };
     let wakeup = Arc::new(Wakeup { deadline, is_over: AtomicBool::new(false), notify: Notify::new() });
     let partitions = partitions.into_iter().map(|id| (id, readable.find(id), named.binary_search(&id).is_ok()));
     let acquisition = Acquisition::new(&call, member, &request, partitions);
