@@ -2,6 +2,7 @@
 
 mod amplification;
 mod authentication;
+mod authorization;
 mod bad_bodies;
 mod bad_frames;
 mod bad_topics;

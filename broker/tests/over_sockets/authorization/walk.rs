@@ -1,0 +1,139 @@
+//! Walks the API table: every served version of every API needs a case in `cases.rs`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
+use std::ops::{RangeBounds, RangeInclusive};
+
+use pillion_wire::messages::create_acls::AclCreation;
+use pillion_wire::messages::{ApiVersionsRequest, MetadataRequest};
+use pillion_wire::{Codec, Request};
+use uuid::Uuid;
+
+use super::{broker, cases, log_in, set_acls, set_quota};
+use crate::support::{Client, TestBroker, create_topic, eventually};
+
+/// SaslHandshake, ApiVersions and SaslAuthenticate precede authentication. DescribeDelegationToken always fails.
+const EXEMPT: [i16; 4] = [17, 18, 36, 41];
+/// The authorization errors of topics, groups, the cluster and transactional ids, whose resource types are 2 to 5.
+const DENIALS: [i64; 4] = [29, 30, 31, 53];
+
+pub(super) struct Walk {
+    broker: TestBroker,
+    pub(super) admin: Client,
+    alice: Client,
+    /// The id of the topic `orders`.
+    pub(super) topic_id: Uuid,
+    advertised: BTreeMap<i16, RangeInclusive<i16>>,
+    covered: BTreeSet<(i16, i16)>,
+}
+
+/// The values of all fields of a response whose names end with `suffix`.
+fn numbers(response: &impl Debug, suffix: &str) -> Vec<i64> {
+    let text = format!("{response:?}");
+    let number = |rest: &str| rest.split([',', ' ']).next()?.parse().ok();
+    text.split(&format!("{suffix}: ")).skip(1).filter_map(number).collect()
+}
+
+fn errors(response: &impl Debug) -> Vec<i64> {
+    numbers(response, "error_code")
+}
+
+fn denial(acl: &AclCreation) -> i64 {
+    DENIALS[acl.resource_type as usize - 2]
+}
+
+impl Walk {
+    /// Requires that a request needs exactly `acls`, which are in the order of their checks. Without one of them it gets
+    /// that resource's error. With all of them it gets the same error codes as a super user, so it must be repeatable.
+    pub(super) fn needs<R: Request<Response: Debug>>(&mut self, acls: &[AclCreation], request: impl Fn(i16) -> R) {
+        self.needs_in(.., acls, request);
+    }
+
+    /// As [`Walk::needs`], for some versions.
+    pub(super) fn needs_in<R: Request<Response: Debug>>(
+        &mut self,
+        versions: impl RangeBounds<i16>,
+        acls: &[AclCreation],
+        request: impl Fn(i16) -> R,
+    ) {
+        let versions = self.cover::<R>(versions);
+        let without = |index: usize| ([&acls[..index], &acls[index + 1..]].concat(), denial(&acls[index]));
+        let none = (acls.len() > 1).then(|| (Vec::new(), denial(&acls[0])));
+        for (granted, expected) in (0..acls.len()).map(without).chain(none) {
+            set_acls(&mut self.admin, &granted);
+            for &version in &versions {
+                let response = self.alice.call(&request(version), version);
+                assert!(errors(&response).contains(&expected), "{} {version} with {granted:?}: {response:?}", R::API);
+            }
+        }
+        set_acls(&mut self.admin, acls);
+        for version in versions {
+            let response = self.alice.call(&request(version), version);
+            assert_eq!(errors(&response), errors(&self.admin.call(&request(version), version)), "{} {version}", R::API);
+            assert!(!errors(&response).iter().any(|code| DENIALS.contains(code)), "{} {version}: {response:?}", R::API);
+            self.check_throttle_time(&request(version), version, &errors(&response));
+        }
+    }
+
+    /// Requires that a response shows `text` with the last of `acls`, and hides it without an error otherwise.
+    pub(super) fn hides<R: Request<Response: Debug>>(
+        &mut self,
+        versions: impl RangeBounds<i16>,
+        text: &str,
+        acls: &[AclCreation],
+        request: impl Fn(i16) -> R,
+    ) {
+        let versions = self.cover::<R>(versions);
+        for (granted, is_shown) in [(&acls[..acls.len() - 1], false), (acls, true)] {
+            set_acls(&mut self.admin, granted);
+            for &version in &versions {
+                let response = self.alice.call(&request(version), version);
+                assert_eq!(format!("{response:?}").contains(text), is_shown, "{} {version}: {response:?}", R::API);
+                assert!(errors(&response).iter().all(|code| *code == 0), "{} {version}: {response:?}", R::API);
+                if is_shown {
+                    self.check_throttle_time(&request(version), version, &errors(&response));
+                }
+            }
+        }
+    }
+
+    fn cover<R: Request>(&mut self, wanted: impl RangeBounds<i16>) -> Vec<i16> {
+        let advertised = self.advertised.get(&R::KEY).cloned().into_iter().flatten();
+        let versions: Vec<_> = advertised.filter(|version| wanted.contains(version)).collect();
+        self.covered.extend(versions.iter().map(|version| (R::KEY, *version)));
+        // Produce advertises versions for which it closes the connection.
+        versions.into_iter().filter(|version| R::VERSIONS.contains(version)).collect()
+    }
+
+    /// A client over its quota gets a throttle time in every version that has the field, and nothing else changes.
+    fn check_throttle_time<R: Request<Response: Debug>>(&self, request: &R, version: i16, expected_errors: &[i64]) {
+        let is_throttled = |response: &R::Response| numbers(response, "throttle_time_ms").iter().any(|ms| *ms != 0);
+        let has_field = (0..8).any(|_| is_throttled(&Codec::sample(&mut rand::random::<u64>, version)));
+        let response = log_in(&self.broker, "limited").call(request, version);
+        assert_eq!(
+            (is_throttled(&response), &errors(&response)[..]),
+            (has_field, expected_errors),
+            "{} {version}",
+            R::API
+        );
+    }
+}
+
+#[test]
+fn every_version_of_every_api_is_authorized_and_throttled() {
+    let broker = broker(&[("quota.window.size.seconds", "3600"), ("auto.create.topics.enable", "false")]);
+    let (mut admin, alice) = (log_in(&broker, "admin"), log_in(&broker, "alice"));
+    let advertised = admin.call(&ApiVersionsRequest::default(), 0).api_keys;
+    let advertised = advertised.iter().map(|api| (api.api_key, api.min_version..=api.max_version)).collect();
+    let topic_id = create_topic(&mut admin, "orders", 1, &[("retention.ms", "-1")]);
+    set_quota(&mut admin, ("user", "limited"), "request_percentage", Some(1e-15));
+    eventually("throttling", || log_in(&broker, "limited").call(&MetadataRequest::default(), 12).throttle_time_ms > 0);
+
+    let mut walk = Walk { broker, admin, alice, topic_id, advertised, covered: BTreeSet::new() };
+    cases::run(&mut walk);
+
+    let required = walk.advertised.iter().filter(|(key, _)| !EXEMPT.contains(key));
+    let required = required.flat_map(|(key, versions)| versions.clone().map(|version| (*key, version)));
+    let missing: Vec<_> = required.filter(|api| !walk.covered.contains(api)).collect();
+    assert!(missing.is_empty(), "these API keys and versions have no case in cases.rs: {missing:?}");
+}
