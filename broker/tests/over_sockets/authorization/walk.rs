@@ -12,8 +12,8 @@ use uuid::Uuid;
 use super::{broker, cases, log_in, set_acls, set_quota};
 use crate::support::{Client, TestBroker, create_topic, eventually};
 
-/// SaslHandshake, ApiVersions and SaslAuthenticate precede authentication. DescribeDelegationToken always fails.
-const EXEMPT: [i16; 4] = [17, 18, 36, 41];
+/// SaslHandshake, ApiVersions and SaslAuthenticate precede authentication.
+const EXEMPT: [i16; 3] = [17, 18, 36];
 /// The authorization errors of topics, groups, the cluster and transactional ids, whose resource types are 2 to 5.
 const DENIALS: [i64; 4] = [29, 30, 31, 53];
 
