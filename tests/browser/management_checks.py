@@ -104,6 +104,22 @@ async def check_offsets_are_previewed_and_reset(browser, program, pictures):
             assert pillion.run("consume", "orders", "--group", "billing", "-n", "2").split() == ["c", "d"]
 
 
+async def check_a_share_group_shows_start_offsets_and_is_reset(browser, program, pictures):
+    async with Pillion(program, "broker", *WRITES) as pillion:
+        pillion.run("produce", "jobs", given="a\nb\nc\n")
+        pillion.run("group", "config", "workers", "--set", "share.auto.offset.reset=earliest")
+        for page in pages(browser, pillion.url, pictures):
+            assert pillion.run("consume", "jobs", "--share-group", "workers", "-n", "1").split() == ["a"]
+            await page.open("group/workers")
+            await page.shows("share group", ".tile i")
+            await page.shows("2", ".tile:last-child b")
+            await page.fits("share-group")
+            await page.click("Reset offsets")
+            await page.shows("0", "dialog td:last-child")
+            await page.click("Reset offsets")
+            await page.shows("3", ".tile:last-child b")
+
+
 async def check_a_connector_is_paused_and_resumed(browser, program, pictures):
     async with Pillion(program, "dev", *WRITES) as pillion:
         await pillion.ready()

@@ -102,6 +102,11 @@ impl Admin {
         let mut offsets = Vec::new();
         for topic in group.topics {
             for one in topic.partitions {
+                let code = ErrorCode::from_code(one.error_code);
+                // A group's state can outlive a topic for a moment.
+                if matches!(code, ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId) {
+                    continue;
+                }
                 let (topic, partition) = (topic.topic_name.clone(), one.partition_index);
                 refused(API, &format!("{topic}-{partition} in {group_id}"), one.error_code, one.error_message)?;
                 let known = |number: i64| (number >= 0).then_some(number);

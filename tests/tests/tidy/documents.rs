@@ -23,11 +23,11 @@ fn blocks(document: &str) -> Vec<Block> {
     let mut before = "";
     let mut lines = document.lines().enumerate();
     while let Some((number, line)) = lines.next() {
-        if line.starts_with(FENCE) {
+        if let Some(language) = line.strip_prefix(FENCE) {
             let code = lines.by_ref().map(|(_, line)| line).take_while(|line| *line != FENCE);
             let code = code.collect::<Vec<_>>().join("\n");
             // The documentation test runs blocks of commands.
-            if !["sh", "console"].contains(&&line[FENCE.len()..]) {
+            if !["sh", "console"].contains(&language) {
                 blocks.push(Block { line: number + 1, before: before.to_owned(), code });
             }
         }
