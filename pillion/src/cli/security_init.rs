@@ -12,7 +12,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use self::certificates::Certificates;
-use self::files::{CA, JAVA, LIBRDKAFKA, SERVER, Setup, USERS};
+use self::files::{CA, JAVA, KCAT, LIBRDKAFKA, SERVER, Setup, USERS};
 use super::password;
 use super::text::{escaped_lines, write_json};
 
@@ -102,6 +102,7 @@ impl Init {
             bootstrap: address(&hosts[0], self.port),
             admin: &self.admin,
             password: password::generate(),
+            kcat_password: password::generate(),
             certificates: Certificates::generate(&hosts, self.days).context("cannot generate the certificates")?,
         };
         ensure!(!setup.directory.is_empty(), "the root directory cannot be used; choose another");
@@ -141,7 +142,8 @@ impl Init {
 
 fn instructions(directory: &Path, setup: &Setup<'_>, hosts: &[String]) -> String {
     let path = |name| shell_word(&directory.join(name).to_string_lossy());
-    let [ca, users, server, java, librdkafka] = [CA, USERS, SERVER, JAVA, LIBRDKAFKA].map(path);
+    let [ca, users, server, java, librdkafka, kcat] = [CA, USERS, SERVER, JAVA, LIBRDKAFKA, KCAT].map(path);
+    let kcat_user = setup.kcat_user();
     let (admin, bootstrap, hosts) = (setup.admin, shell_word(&setup.bootstrap), hosts.join(", "));
     let indented = |settings: String| settings.lines().map(|line| format!("  {line}\n")).collect::<String>();
     let (java_settings, librdkafka_settings) =
@@ -149,7 +151,7 @@ fn instructions(directory: &Path, setup: &Setup<'_>, hosts: &[String]) -> String
     format!(
         "\
 Created a development CA ({ca}), a certificate for {hosts}, and the super user {admin}.
-The password of {admin} is in {users} and in the two client files.
+The password of {admin} is in {users} and in the settings for Java and librdkafka.
 
 Start the broker:
   pillion broker --config {server}
@@ -161,10 +163,10 @@ Connect as {admin}, and add a user:
 
 Java clients and Kafka's tools ({java}):
 {java_settings}
-librdkafka ({librdkafka}):
+librdkafka 2.6.1 or later ({librdkafka}):
 {librdkafka_settings}
-kcat:
-  kcat -F {librdkafka} -b {bootstrap} -L"
+kcat, which logs in with PLAIN as the second super user {kcat_user}, so that older versions work too:
+  kcat -F {kcat} -b {bootstrap} -L"
     )
 }
 

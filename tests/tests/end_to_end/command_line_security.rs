@@ -89,12 +89,17 @@ async fn init_keeps_secrets_private_and_overwrites_nothing() -> Result<()> {
     let mut secret_files = 0;
     for entry in std::fs::read_dir(path(""))? {
         let (content, mode) = entry.map(|entry| (std::fs::read_to_string(entry.path()), entry.metadata()))?;
-        if content.map(|text| text.contains(password) || text.contains("PRIVATE KEY"))? {
+        if content.map(|text| {
+            text.contains(password)
+                || text.contains("password=")
+                || text.contains("jaas")
+                || text.contains("PRIVATE KEY")
+        })? {
             assert_eq!(mode?.permissions().mode() & 0o777, 0o600);
             secret_files += 1;
         }
     }
-    assert_eq!(secret_files, 5);
+    assert_eq!(secret_files, 7);
     fails_with(command(&home, "security init d")?, "nothing is overwritten").await?;
     succeeded(command(&home, "security init d --if-not-exists")?).await?;
     std::fs::remove_file(path("ca.pem"))?;
@@ -119,9 +124,11 @@ async fn a_user_may_do_what_was_granted_until_it_is_denied_or_revoked() -> Resul
     assert_eq!(succeeded(alice("consume orders.eu --group billing --from start -n 1")?).await?, "hello\n");
     assert_eq!(secured.json("acl list alice --topic orders.eu").await?.as_array().unwrap().len(), 5);
     let mut kcat = Command::new("kcat");
-    kcat.arg("-F").arg(home.path().join(DIRECTORY).join("librdkafka.properties"));
+    kcat.arg("-F").arg(home.path().join(DIRECTORY).join("kcat.properties"));
     kcat.args(["-C", "-t", "orders.eu", "-e", "-q"]);
     assert_eq!(succeeded(kcat).await?, "hello\n");
+
+    secured.admin(&format!("topic describe orders.eu -F {DIRECTORY}/librdkafka.properties")).await?;
 
     secured.admin("acl deny * --produce orders.eu --host 127.0.0.1").await?;
     fails_with(alice("produce orders.eu record")?, "TOPIC_AUTHORIZATION_FAILED").await?;
