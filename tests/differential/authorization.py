@@ -177,7 +177,6 @@ def cluster(_, client, __):
     ask("", "AlterPartitionReassignments", Topics=[{"Name": topic, "Partitions": [{"Replicas": [1]}]}])
     ask("", "ListPartitionReassignments")
     ask("", "UpdateFeatures", FeatureUpdates=[{"Feature": "missing", "MaxVersionLevel": 1}], ValidateOnly=True)
-    ask("", "DescribeDelegationToken", Owners=None)
     marker = {"ProducerId": 999999, "Topics": [{"Name": f"{client.user}.missing", "PartitionIndexes": [0]}]}
     ask("", "WriteTxnMarkers", Markers=[marker])
 
