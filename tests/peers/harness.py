@@ -166,6 +166,7 @@ def kafka_broker(folder, settings=None, host="127.0.0.1", port=None, protocol="P
         "listeners": f"{protocol}://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}",
         "advertised.listeners": f"{protocol}://{host}:{port}",
         "inter.broker.listener.name": protocol,
+        **({"sasl.mechanism.inter.broker.protocol": "PLAIN"} if "SASL" in protocol else {}),
         "listener.security.protocol.map": f"CONTROLLER:PLAINTEXT,{protocol}:{protocol}",
         "log.dirs": f"{folder}/data",
         "offsets.topic.replication.factor": 1,

@@ -23,7 +23,6 @@ def sasl_settings(protocol, users=()):
     own_login = f'username="{ADMIN}" password="{password(ADMIN)}"'
     return {
         "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
-        "sasl.mechanism.inter.broker.protocol": "PLAIN",
         f"{prefix}.plain.sasl.jaas.config": f"{PLAIN_MODULE} required {own_login} {logins};",
         f"{prefix}.scram-sha-256.sasl.jaas.config": f"{SCRAM_MODULE} required;",
         f"{prefix}.scram-sha-512.sasl.jaas.config": f"{SCRAM_MODULE} required;",
