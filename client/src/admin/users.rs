@@ -58,8 +58,9 @@ impl Admin {
         if names.is_some_and(<[String]>::is_empty) {
             return Ok(Vec::new());
         }
-        let users = names.map(|names| names.iter().map(|name| UserName { name: name.clone() }).collect());
-        let request = DescribeUserScramCredentialsRequest { users };
+        // Null means all users too, but Kafka does not respond to it when the client is not authorized.
+        let users = names.unwrap_or_default().iter().map(|name| UserName { name: name.clone() });
+        let request = DescribeUserScramCredentialsRequest { users: Some(users.collect()) };
         let response = self.ask(Route::Any, &request, |response| ErrorCode::from_code(response.error_code)).await?;
         refused(API, "the cluster", response.error_code, response.error_message)?;
         let mut users = Vec::new();

@@ -12,7 +12,7 @@ use pillion_client::{
 use serde_json::{Value, json};
 
 use self::permissions::{Permissions, principal};
-use super::cluster::ClusterFlags;
+use super::cluster::{ClusterFlags, not_authorized};
 use super::process::{self, Kind};
 use super::report::Report;
 use super::text::{Table, write_json};
@@ -189,7 +189,6 @@ impl Change {
                     document["done"] = json!(done);
                     report.done(&format!("{done} {acl}"), document)?;
                 }
-                // These refuse the whole request, so one message is enough.
                 Err(error) if advice(&error).is_some() => return Err(advised(error)),
                 Err(error) => report.failed(document, error.to_string()),
             }
@@ -235,21 +234,18 @@ fn document(acl: &Acl) -> Value {
     })
 }
 
-fn advice(error: &AdminError) -> Option<&'static str> {
+/// Advice for the errors that refuse a whole request.
+fn advice(error: &AdminError) -> Option<anyhow::Error> {
     match error.error_code()? {
-        ErrorCode::SecurityDisabled => Some(
-            "set authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer and super.users on the broker",
-        ),
-        ErrorCode::ClusterAuthorizationFailed => {
-            Some("connect as a super user, or as a user with ALTER on the cluster (DESCRIBE suffices to list)")
-        }
+        ErrorCode::SecurityDisabled => Some(anyhow!(
+            "the cluster has no authorizer (SECURITY_DISABLED); set super.users and \
+             authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer on the broker"
+        )),
+        ErrorCode::ClusterAuthorizationFailed => Some(not_authorized("ALTER", "DESCRIBE")),
         _ => None,
     }
 }
 
 fn advised(error: AdminError) -> anyhow::Error {
-    match advice(&error) {
-        Some(advice) => anyhow!("{error}; {advice}"),
-        None => error.into(),
-    }
+    advice(&error).unwrap_or_else(|| error.into())
 }

@@ -146,3 +146,11 @@ pub(super) fn console_address(text: &str) -> Result<String, std::convert::Infall
     let address = text.strip_prefix("http://").or_else(|| text.strip_prefix("https://")).unwrap_or(text);
     Ok(config::with_port(address.trim_end_matches('/'), 9180))
 }
+
+/// The error for a user who lacks a permission on the cluster. Kafka's own message is a dump of the request.
+pub(super) fn not_authorized(to_change: &str, to_list: &str) -> anyhow::Error {
+    anyhow!(
+        "this user is not authorized (CLUSTER_AUTHORIZATION_FAILED); connect as a super user, or as a user with \
+         {to_change} on the cluster ({to_list} suffices to list)"
+    )
+}

@@ -1,11 +1,11 @@
 //! `pillion quota`: the client quotas of pillion's broker or of any Kafka cluster.
 
-use anyhow::{Result, anyhow};
+use anyhow::Result;
 use clap::{ArgGroup, Args, Subcommand};
 use pillion_client::{AdminError, ClientQuotas, ErrorCode, QuotaEntity};
 use serde_json::{Map, Value, json};
 
-use super::cluster::ClusterFlags;
+use super::cluster::{ClusterFlags, not_authorized};
 use super::process::{self, Kind};
 use super::report::Report;
 use super::text::{Table, size, write_json};
@@ -235,10 +235,7 @@ fn shown(key: &str, value: f64) -> String {
 
 fn advised(error: AdminError) -> anyhow::Error {
     match error.error_code() {
-        Some(ErrorCode::ClusterAuthorizationFailed) => anyhow!(
-            "{error}; connect as a super user, or as a user with ALTER_CONFIGS on the cluster (DESCRIBE_CONFIGS \
-             suffices to list)"
-        ),
+        Some(ErrorCode::ClusterAuthorizationFailed) => not_authorized("ALTER_CONFIGS", "DESCRIBE_CONFIGS"),
         _ => error.into(),
     }
 }

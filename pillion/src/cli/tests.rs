@@ -130,6 +130,11 @@ fn a_mistake_on_the_command_line_is_a_usage_error() {
         "group reset-offsets g --topic t --to start --execute --dry-run",
         "outbox audit --since yesterday",
         "dead-letter show 5",
+        "acl grant alice",
+        "acl revoke alice --all --consume t",
+        "acl revoke alice --all --host 10.0.0.7",
+        "quota set --produce-rate 1MiB",
+        "user create alice --generate --password-stdin",
         "dead-letter replay --config f",
     ] {
         let error = parsed(arguments).unwrap_err();

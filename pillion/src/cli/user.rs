@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 use pillion_client::{Admin, AdminError, ErrorCode, ScramMechanism, ScramUser};
 use serde_json::{Value, json};
 
-use super::cluster::ClusterFlags;
+use super::cluster::{ClusterFlags, not_authorized};
 use super::password::PasswordFlags;
 use super::process::{self, Kind};
 use super::report::Report;
@@ -274,9 +274,7 @@ fn not_found(user: &str) -> String {
 
 fn advised(error: AdminError) -> anyhow::Error {
     match error.error_code() {
-        Some(ErrorCode::ClusterAuthorizationFailed) => anyhow!(
-            "{error}; connect as a super user, or as a user with ALTER on the cluster (DESCRIBE suffices to list)"
-        ),
+        Some(ErrorCode::ClusterAuthorizationFailed) => not_authorized("ALTER", "DESCRIBE"),
         Some(ErrorCode::UnsupportedVersion) => {
             anyhow!("{error}; this cluster does not manage users through Kafka's API, so use its provider's tools")
         }

@@ -15,8 +15,9 @@ use pillion_client::{Acl, AclOperation, AclPatternType, AclPermission, AclResour
 
 use crate::cli::user;
 
-/// The ids of the flags that narrow an action.
-pub(super) const FLAGS: [&str; 5] = ["topics", "groups", "transactional_ids", "on_cluster", "hosts"];
+/// The ids of the flags that select ACLs.
+pub(super) const FLAGS: [&str; 9] =
+    ["consume", "produce", "connector", "operations", "topics", "groups", "transactional_ids", "on_cluster", "hosts"];
 
 const CONNECTOR_HEADING: &str = "Options of --connector";
 /// The start of every connector's transactional id, `pillion-<system id>-<slot>`.
