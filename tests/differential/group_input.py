@@ -87,7 +87,7 @@ def static_members(admin):
 
 def group_types(admin):
     """The APIs of each type of group, on groups of the other types."""
-    ask, _ = admin.ask, admin.create_topics("types")
+    ask, _ = admin.ask, admin.create_topics("types", "kept")
     subscription = struct.pack(">hih5si", 0, 1, 5, b"types", -1)
     classic = {"SessionTimeoutMs": 300000, "RebalanceTimeoutMs": 30000, "ProtocolType": "consumer"}
     classic["Protocols"] = [{"Name": "range", "Metadata": subscription}]
@@ -95,7 +95,7 @@ def group_types(admin):
     admin.join(CONSUMER, "type-consumer", "m", "types")
     admin.join(SHARE, "type-share", "m", "types")
     commit = [{"Name": "types", "Partitions": [{"CommittedOffset": 1}]}]
-    admin.must("OffsetCommit", 9, GroupId="type-offsets", Topics=commit)
+    admin.must("OffsetCommit", 9, GroupId="type-offsets", Topics=[commit[0] | {"Name": "kept"}])
 
     def listed(response):
         groups = [group for group in response["Groups"] if group["GroupId"].startswith("type-")]

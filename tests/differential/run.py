@@ -76,7 +76,10 @@ def interview(program, names):
     return answers, {schema["name"].removesuffix("Request") for schema in requests if schema["apiKey"] in keys}
 
 
-def is_intended(question, answer):
+def is_intended(question, kafka, answer):
+    """A difference can be intended only where Kafka reports a failure."""
+    if kafka in (None, "ok") or kafka.startswith("ok ->"):
+        return False
     lines = Path(__file__).with_name("differences.tsv").read_text().splitlines()
     patterns = ["\t".join(line.split("\t")[:2]) for line in lines if not line.startswith("#")]
     return any(re.fullmatch(re.escape(one).replace(r"\*", ".*"), f"{question}\t{answer}") for one in patterns)
@@ -92,7 +95,7 @@ def compare(kafka, pillion):
                 pair = expected.get(user), actual.get(user)
                 if pair[0] == pair[1] and question != "stopped early":
                     equal += 1
-                elif is_intended(question, pair[1]):
+                elif is_intended(question, *pair):
                     intended += 1
                 elif pair[1] is not None or "stopped early" not in ours:
                     users.setdefault(pair, []).append(user)
