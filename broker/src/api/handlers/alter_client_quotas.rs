@@ -1,8 +1,9 @@
 //! AlterClientQuotas (49), versions 0 to 1: sets and removes quotas.
 //!
-//! An entity with an invalid change is left as it is, and the other entities are changed together.
+//! An entity with an invalid change is left as it is, and the other entities are changed together. An
+//! entity that is listed twice is refused once, as in Kafka.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use pillion_wire::messages::alter_client_quotas::{EntryData, EntryResult};
 use pillion_wire::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
@@ -25,15 +26,14 @@ pub(crate) fn handle(call: Call, request: AlterClientQuotasRequest) -> Flow {
             let (error_code, error_message) = coded(outcome);
             EntryResult { error_code, error_message, entity: entry.entity }
         };
-        let entries = request.entries.into_iter().zip(outcomes).map(result).collect();
+        let mut seen = BTreeSet::new();
+        let is_first = |(entry, _): &(EntryData, _)| parse(entry).ok().is_none_or(|entity| seen.insert(entity));
+        let entries = request.entries.into_iter().zip(outcomes).filter(is_first).map(result).collect();
         call.answer(&AlterClientQuotasResponse { throttle_time_ms: 0, entries });
     })
 }
 
 fn alter(call: &Call, request: &AlterClientQuotasRequest) -> Vec<Result<(), Refusal>> {
-    let parse = |entry: &EntryData| {
-        Entity::parse(entry.entity.iter().map(|part| (&*part.entity_type, part.entity_name.as_deref())))
-    };
     let entities: Vec<_> = request.entries.iter().map(parse).collect();
     let mut times_listed = BTreeMap::<&Entity, usize>::new();
     entities.iter().flatten().for_each(|entity| *times_listed.entry(entity).or_default() += 1);
@@ -51,6 +51,10 @@ fn alter(call: &Call, request: &AlterClientQuotasRequest) -> Vec<Result<(), Refu
     let change = |index: usize, entity: &Entity, old| changed(entity, &request.entries[index], old).unwrap_or(old);
     let stored = call.broker.quotas.alter(&call.broker.catalogue, valid, change).map_err(|error| failed(&error));
     checked.into_iter().map(|checked| checked.and_then(|_| stored.clone())).collect()
+}
+
+fn parse(entry: &EntryData) -> Result<Entity, &'static str> {
+    Entity::parse(entry.entity.iter().map(|part| (&*part.entity_type, part.entity_name.as_deref())))
 }
 
 fn changed(entity: &Entity, entry: &EntryData, mut values: Values) -> Result<Values, &'static str> {

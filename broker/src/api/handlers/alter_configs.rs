@@ -22,9 +22,7 @@ pub(crate) fn handle(call: Call, request: AlterConfigsRequest) -> Flow {
         let named = times_named(request.resources.iter().map(|one| (one.resource_type, one.resource_name.clone())));
         let answer = |resource: AlterConfigsResource| {
             let key = (resource.resource_type, resource.resource_name.clone());
-            let outcome = once(&named, &key)
-                .and_then(|()| authorize(&call.access(), Operation::AlterConfigs, key.0, &key.1))
-                .and_then(|()| alter(&call, &resource, request.validate_only));
+            let outcome = once(&named, &key).and_then(|()| alter(&call, &resource, request.validate_only));
             let (error_code, error_message) = coded(outcome);
             let (resource_type, resource_name) = key;
             AlterConfigsResourceResponse { error_code, error_message, resource_type, resource_name }
@@ -42,6 +40,7 @@ fn alter(call: &Call, resource: &AlterConfigsResource, validate_only: bool) -> R
             "AlterConfigs cannot change log levels. Use IncrementalAlterConfigs".to_owned(),
         ));
     }
+    authorize(&call.access(), Operation::AlterConfigs, resource.resource_type, &resource.resource_name)?;
     let names: Vec<_> = resource.configs.iter().map(|config| config.name.as_str()).collect();
     let resource_of = resource_of(broker, resource.resource_type, &resource.resource_name, &names)?;
     let entries = resource.configs.iter().map(|config| match &config.value {

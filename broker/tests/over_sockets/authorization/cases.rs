@@ -139,10 +139,13 @@ fn configs(walk: &mut Walk) {
             resource_type: resource_type,
             resource_name: name.to_owned()
         })];
-        walk.needs(&[acl(ALTER_CONFIGS)], |_| AlterConfigsRequest {
-            resources: resources.clone(),
-            validate_only: true,
-        });
+        // AlterConfigs refuses loggers for everyone.
+        if resource_type != 8 {
+            walk.needs(&[acl(ALTER_CONFIGS)], |_| AlterConfigsRequest {
+                resources: resources.clone(),
+                validate_only: true,
+            });
+        }
         let resources = vec![new!(incremental_alter_configs::AlterConfigsResource {
             resource_type: resource_type,
             resource_name: name.to_owned()
