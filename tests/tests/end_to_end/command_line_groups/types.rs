@@ -117,6 +117,29 @@ async fn a_share_group_is_read_reset_and_deleted() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn members_continue_after_the_broker_is_killed() -> Result<()> {
+    let mut broker = start().await?;
+    fed(broker.address(), &["produce", "jobs"], "before\n").await?;
+    run(&broker, "group reset-offsets workers --share --topic jobs --to start --execute").await?;
+    run(&broker, "group reset-offsets billing --topic jobs --to start --execute").await?;
+    let mut members = [
+        background(&broker, "consume jobs --share-group workers -n 2")?,
+        background(&broker, "consume jobs --group billing --group-protocol consumer -n 2")?,
+    ];
+    with_members(&broker, "billing", 1).await?;
+    wait_for("the acknowledgement", || async { Ok((describe(&broker, "workers").await?["lag"] == 0).then_some(())) })
+        .await?;
+    broker.program.kill().await?;
+    broker.restart().await?;
+    fed(broker.address(), &["produce", "jobs"], "after\n").await?;
+    for (member, group) in members.iter_mut().zip(["workers", "billing"]) {
+        ensure!(member.ended().await?.success(), "{}", member.log());
+        assert_eq!(describe(&broker, group).await?["lag"], 0, "{group}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_record_that_cannot_be_printed_is_not_acknowledged() -> Result<()> {
     let broker = start().await?;
     fed(broker.address(), &["produce", "jobs"], "a\n").await?;
