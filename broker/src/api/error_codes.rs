@@ -58,7 +58,9 @@ impl From<&SettingsChangeError> for ErrorCode {
     fn from(error: &SettingsChangeError) -> Self {
         match error {
             SettingsChangeError::Config(DynamicConfigError::ReadOnly(_)) => Self::InvalidRequest,
-            SettingsChangeError::Config(DynamicConfigError::NoList(_)) => Self::InvalidConfig,
+            SettingsChangeError::Config(DynamicConfigError::NoList(_) | DynamicConfigError::Security(_)) => {
+                Self::InvalidConfig
+            }
             // A value that is none is an INVALID_REQUEST of a broker's, and an INVALID_CONFIG of a topic's.
             SettingsChangeError::Config(DynamicConfigError::Invalid(ConfigError::InvalidValue { .. })) => {
                 Self::InvalidRequest

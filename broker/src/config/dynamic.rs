@@ -49,6 +49,11 @@ pub(crate) enum DynamicConfigError {
     /// A key that is none, or one that is not changed while the broker runs.
     #[error("cannot be changed while the broker runs: {}. Change it in the configuration and restart the broker", .0.join(", "))]
     ReadOnly(Vec<String>),
+    /// A TLS or SASL setting.
+    #[error(
+        "{0} cannot be changed while the broker runs. Change it in the configuration and restart the broker; a key store is reloaded when its file changes"
+    )]
+    Security(String),
     /// No such key, or no such value of it.
     #[error(transparent)]
     Invalid(#[from] ConfigError),
@@ -239,9 +244,8 @@ fn check_keys<'a>(keys: impl Iterator<Item = &'a str> + Clone) -> Result<(), Dyn
         match setting(key) {
             Some(setting) if setting.is_dynamic() => {}
             Some(_) => read_only.push(key.to_owned()),
-            None if super::FIXED_KEYS.contains(&key) || BrokerConfig::is_security_key(key) => {
-                read_only.push(key.to_owned())
-            }
+            None if super::FIXED_KEYS.contains(&key) => read_only.push(key.to_owned()),
+            None if BrokerConfig::is_security_key(key) => return Err(DynamicConfigError::Security(key.to_owned())),
             None => return Err(ConfigError::UnknownKey { key: key.to_owned(), nearest: super::nearest(key) }.into()),
         }
     }

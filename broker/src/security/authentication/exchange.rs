@@ -111,7 +111,14 @@ impl Exchange {
             self.challenged = Some(Box::new(challenged));
             return Ok(Step::Challenge(challenge));
         };
-        let (response, user) = (challenged.verify(message)?, &challenged.user);
+        let (response, user) = match challenged.verify(message) {
+            Ok(response) => (response, &challenged.user),
+            // These problems do not depend on the user, and the client should not blame its password.
+            Err(problem) => {
+                let message = format!("Authentication failed: {problem}");
+                return Ok(Step::Failure(Failure { message, reason: problem.to_owned(), is_challenge: false }));
+            }
+        };
         // The user may have been deleted since the first message.
         let exists = shared.credentials.iterations(scram, user).is_some();
         let response = response.filter(|_| exists).ok_or_else(|| wrong_password(user, exists))?;

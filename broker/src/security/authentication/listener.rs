@@ -37,8 +37,6 @@ pub(crate) struct ListenerSecurity {
 pub(crate) struct TlsSettings {
     pub(crate) server: ReloadingServerConfig,
     client_auth: ClientAuth,
-    /// `ssl.client.auth` is set without the listener's prefix, and does not apply to it.
-    ignores_client_auth: bool,
     mapping: PrincipalMapping,
 }
 
@@ -112,15 +110,8 @@ impl ListenerSecurity {
         }
     }
 
-    /// Warns if other machines can use the listener without authenticating, or it asks for less than it seems to.
+    /// Warns if other machines can reach the listener and use it without authenticating.
     pub(crate) fn warn_if_open(&self, bound: SocketAddr) {
-        if self.tls.as_ref().is_some_and(|tls| tls.ignores_client_auth) {
-            let key = format!("listener.name.{}.ssl.client.auth", self.name.to_ascii_lowercase());
-            tracing::warn!(
-                listener = self.name,
-                "ssl.client.auth does not apply to a SASL_SSL listener. To ask its clients for certificates, set {key}"
-            );
-        }
         let needs_certificate = self.tls.as_ref().is_some_and(|tls| tls.client_auth == ClientAuth::Required);
         if self.sasl.is_none() && !needs_certificate && !bound.ip().to_canonical().is_loopback() {
             tracing::warn!(
@@ -154,8 +145,7 @@ impl TlsSettings {
         server.protocols = Protocols::parse(text("ssl.enabled.protocols"), text("ssl.cipher.suites"))?;
         server.trust_store = source(settings, "ssl.truststore.location", "ssl.truststore.certificates")?
             .map(|source| TrustStore::new(source).with_password(settings.get("ssl.truststore.password")));
-        let ignores_client_auth = settings.client_auth(SecurityProtocol::Ssl) != client_auth;
-        Ok(Self { server: ReloadingServerConfig::load(server)?, client_auth, ignores_client_auth, mapping })
+        Ok(Self { server: ReloadingServerConfig::load(server)?, client_auth, mapping })
     }
 
     /// The principal of a client, given the certificate that the handshake verified.
