@@ -1,8 +1,10 @@
 """Topic views, charts, and the forms that ui.allow.writes enables."""
 
 import json
+from pathlib import Path
 
 from checks import sound
+from chromium import Chromium
 from page import pages
 
 from pillion import Pillion
@@ -150,3 +152,25 @@ async def check_charts_have_labelled_axes(browser, program, pictures):
             times = await page.texts(".x-axis span")
             assert len(times) == 9 and all(text.count(":") == 2 for text in times), times
             await page.fits("charts")
+
+
+async def check_a_user_logs_in_sees_only_its_views_and_logs_out(browser: Chromium, program: Path, pictures: Path | None) -> None:
+    settings = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "sasl.scram.users=alice=secret", "super.users=User:ANONYMOUS"]
+    async with Pillion(program, "broker", *(f"--set={setting}" for setting in settings)) as pillion:
+        pillion.run("topic", "create", "orders", "salaries")
+        pillion.run("acl", "grant", "alice", "--produce", "orders")
+        for page in pages(browser, pillion.url, pictures):
+            await page.open("")
+            for password, expected in [("wrong", "the password is wrong"), ("secret", "orders")]:
+                await page.shows("Log in")
+                await page.fits("login")
+                await page.fill("input[name=username]", "alice")
+                await page.fill("input[name=password]", password)
+                await page.click("Log in")
+                await page.shows(expected)
+            await page.has(1, ROWS)
+            assert await page.texts("nav a") == ["Topics", "Groups"]
+            await page.fits("logged-in")
+            await page.click("Log out", "header button")
+            await page.shows("Log in")
+        browser.errors[:] = [error for error in browser.errors if "401" not in error]
