@@ -10,7 +10,6 @@ use super::keys::{self, PROTOCOL_MAP, SECURITY_PROTOCOL};
 use super::layers::{Origin, Said, Setting, Settings};
 
 const AUTHORIZER: &str = "authorizer.class.name";
-const CLIENT_AUTH: &str = "ssl.client.auth";
 
 /// The name and the protocol of each listener. A listener whose protocol is unclear is left to the broker to refuse.
 pub(super) fn protocols(settings: &Settings) -> Vec<(String, SecurityProtocol)> {
@@ -113,7 +112,6 @@ impl BrokerSecurity<'_> {
         let mut affected = protocols.to_vec();
         affected.retain(|(own, _)| listener.is_none_or(|listener| listener.eq_ignore_ascii_case(own)));
         let (is_used, wanted): (fn(SecurityProtocol) -> bool, _) = match name {
-            CLIENT_AUTH if listener.is_none() => (|protocol| protocol == SecurityProtocol::Ssl, "SSL"),
             _ if name.starts_with("ssl.") => (SecurityProtocol::uses_tls, "SSL or SASL_SSL"),
             // The console's users need no listener.
             _ if name.starts_with("sasl.scram.users") && (has_acls || is_any_secured(protocols)) => return,
@@ -121,18 +119,6 @@ impl BrokerSecurity<'_> {
             _ => (|protocol| protocol != SecurityProtocol::Plaintext, "TLS or SASL"),
         };
         let origin = &setting.origin;
-        if key == CLIENT_AUTH {
-            let has_own =
-                |name: &str| self.plain.contains_key(&*format!("listener.name.{}.{key}", name.to_lowercase()));
-            let mut exempt = protocols.iter().filter(|(_, protocol)| *protocol == SecurityProtocol::SaslSsl);
-            if let Some((name, _)) = exempt.find(|(name, _)| !has_own(name)) {
-                return self.warnings.push(format!(
-                    "{key} ({origin}) does not apply to SASL_SSL listeners, as in Kafka; to require certificates \
-                     there too, set listener.name.{}.{key}",
-                    name.to_lowercase()
-                ));
-            }
-        }
         if affected.iter().any(|(_, protocol)| is_used(*protocol)) {
             return;
         }

@@ -51,7 +51,6 @@ fn a_secured_server_properties_is_the_brokers_alone_and_shows_no_secret() {
     assert_eq!(configuration.connector.as_ref().unwrap().security, SecurityConfig::default());
     let broker = configuration.broker.as_ref().unwrap();
     assert!(broker.authenticates_clients() && has_authorizer(broker));
-    assert!(configuration.warnings.iter().any(|warning| warning.contains("listener.name.client.ssl.client.auth")));
     let shown = effective(layers()).unwrap();
     assert!(shown.iter().any(|setting| setting.key == "listener.name.client.plain.sasl.jaas.config"));
     assert!(!format!("{shown:?}{configuration:?}").contains("hunter2"));
