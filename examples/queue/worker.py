@@ -34,8 +34,8 @@ def main(broker: str, topic: str, group: str, *command: str) -> None:
                 if job.error():
                     print(f"cannot fetch a job: {job.error()}", file=sys.stderr)
                     continue
-                status = subprocess.run(command, input=job.value() or b"", start_new_session=True).returncode
-                consumer.acknowledge(job, outcomes.get(status, AcknowledgeType.REJECT))
+                result = subprocess.run(command, input=job.value() or b"", check=False, start_new_session=True)
+                consumer.acknowledge(job, outcomes.get(result.returncode, AcknowledgeType.REJECT))
             for partition, error in consumer.commit_sync().items():
                 if error:
                     print(f"jobs of {partition.topic} will run again: {error}", file=sys.stderr)
