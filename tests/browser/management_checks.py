@@ -154,8 +154,14 @@ async def check_charts_have_labelled_axes(browser, program, pictures):
             await page.fits("charts")
 
 
-async def check_a_user_logs_in_sees_only_its_views_and_logs_out(browser: Chromium, program: Path, pictures: Path | None) -> None:
-    settings = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "sasl.scram.users=alice=secret", "super.users=User:ANONYMOUS"]
+async def check_a_user_logs_in_sees_only_its_views_and_logs_out(
+    browser: Chromium, program: Path, pictures: Path | None
+) -> None:
+    settings = [
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "sasl.scram.users=alice=secret",
+        "super.users=User:ANONYMOUS",
+    ]
     async with Pillion(program, "broker", *(f"--set={setting}" for setting in settings)) as pillion:
         pillion.run("topic", "create", "orders", "salaries")
         pillion.run("acl", "grant", "alice", "--produce", "orders")
