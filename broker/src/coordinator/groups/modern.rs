@@ -27,9 +27,11 @@ mod schema;
 pub(crate) mod share_topics;
 mod target;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
+
+use uuid::Uuid;
 
 use super::limits::GroupLimits;
 use super::moment::{Moment, MonotonicMs};
@@ -78,6 +80,8 @@ pub(super) struct ModernGroup {
     /// When the target assignment was computed, in milliseconds since the Unix epoch; 0 if unknown.
     assignment_timestamp_ms: i64,
     members: Members,
+    /// The random parts of unused member ids that were issued to classic clients that claim partitions.
+    issued_ids: VecDeque<Uuid>,
     regexes: BTreeMap<Arc<str>, Resolution>,
     /// The partitions of a share group that have state in the share coordinator.
     share_topics: Vec<ShareTopic>,
@@ -108,6 +112,7 @@ impl ModernGroup {
             assignment_epoch: INITIAL_EPOCH,
             assignment_timestamp_ms: 0,
             members: Members::new(kind),
+            issued_ids: VecDeque::new(),
             regexes: BTreeMap::new(),
             share_topics: Vec::new(),
             has_unwritten_share_topics: false,
@@ -261,7 +266,9 @@ impl ModernGroup {
     /// The memory of the group and its members, without its committed offsets. Each of a member's three records repeats
     /// the group id, so the id is charged for them too.
     pub(super) fn memory_bytes(&self) -> usize {
-        let members = self.members.bytes() + 3 * self.id.len() * self.members.len();
+        let members = self.members.bytes()
+            + 3 * self.id.len() * self.members.len()
+            + self.issued_ids.capacity() * size_of::<Uuid>();
         GROUP_BYTES + 2 * self.id.len() + members + self.table_bytes + self.partition_bytes(self.partition_count)
     }
 

@@ -11,6 +11,8 @@ use pillion_wire::messages::consumer_protocol::{
     ConsumerProtocolAssignment, ConsumerProtocolSubscription, TopicPartition,
 };
 use pillion_wire::{ErrorCode, Message, Reader};
+use uuid::Uuid;
+use uuid::fmt::Hyphenated;
 
 use super::super::action::{JoinAnswer, SyncAnswer};
 use super::super::event::{Heartbeat, Join, LeavingMember, MemberProtocol, Sync};
@@ -20,6 +22,9 @@ use super::record::{ClassicProfile, MemberState, Partition, Profile, Subscriptio
 use super::{Change, ModernGroup};
 
 pub(super) const PROTOCOL_TYPE: &str = "consumer";
+
+/// The issued member ids that a group remembers. A client whose id has been forgotten asks for another.
+const ISSUED_IDS_MAX: usize = 1_024;
 
 /// Reads a subscription or an assignment with its version. A newer version only appends fields.
 pub(super) fn parse<M: Message>(bytes: &Bytes) -> Option<(i16, M)> {
@@ -88,17 +93,8 @@ impl ModernGroup {
             *join.protocol_type == *PROTOCOL_TYPE && join.protocols.iter().any(|one| self.members.all_offer(&one.name));
         let (_, subscription) =
             subscription_of(&join.protocols).filter(|_| is_compatible).ok_or(ErrorCode::InconsistentGroupProtocol)?;
-        let known_as = match join.group_instance_id.as_deref() {
-            None if join.member_id.is_empty() && join.requires_known_member_id => {
-                return Err(ErrorCode::MemberIdRequired);
-            }
-            None => self.members.get(member_id).map(|_| Arc::clone(member_id)),
-            Some(instance_id) if join.member_id.is_empty() => self.members.id_of_instance(instance_id).cloned(),
-            instance_id => {
-                self.identify(member_id, instance_id).map_err(|refusal| refusal.error)?;
-                Some(Arc::clone(member_id))
-            }
-        };
+        let claims_partitions = subscription.owned_partitions.iter().any(|topic| !topic.partitions.is_empty());
+        let known_as = self.classic_predecessor(member_id, join, claims_partitions)?;
         // The bytes are copied, so that the member does not keep the request's frame in memory.
         let copy =
             |one: &MemberProtocol| MemberProtocol { metadata: Bytes::copy_from_slice(&one.metadata), ..one.clone() };
@@ -122,6 +118,40 @@ impl ModernGroup {
         self.members.set_rebalance_deadline(member_id, None);
         self.start_rebalance_timeout(member_id, change.now);
         self.members.get(member_id).map(|member| member.current.epoch).ok_or(ErrorCode::UnknownMemberId)
+    }
+
+    /// The member whose place a classic join takes, if any.
+    ///
+    /// A removed member that still claims partitions must learn that it has lost them, or it would commit them in its new
+    /// generation. Some clients keep their claim under a new id, so those ids are remembered and let in.
+    fn classic_predecessor(
+        &mut self,
+        member_id: &Arc<str>,
+        join: &Join,
+        claims_partitions: bool,
+    ) -> Result<Option<Arc<str>>, ErrorCode> {
+        match (join.group_instance_id.as_deref(), join.member_id.is_empty()) {
+            (Some(instance_id), true) => Ok(self.members.id_of_instance(instance_id).cloned()),
+            (None, true) if join.requires_known_member_id => {
+                if claims_partitions {
+                    self.issued_ids.truncate(ISSUED_IDS_MAX - 1);
+                    self.issued_ids.push_front(join.fresh_id);
+                }
+                Err(ErrorCode::MemberIdRequired)
+            }
+            (None, true) => Ok(None),
+            (None, false) if self.members.get(member_id).is_none() => {
+                let random = member_id.len().checked_sub(Hyphenated::LENGTH).and_then(|start| member_id.get(start..));
+                let random = random.and_then(|text| Uuid::try_parse(text).ok());
+                let place = self.issued_ids.iter().position(|issued| Some(*issued) == random);
+                let was_issued = place.and_then(|place| self.issued_ids.remove(place)).is_some();
+                if claims_partitions && !was_issued { Err(ErrorCode::UnknownMemberId) } else { Ok(None) }
+            }
+            (instance_id, false) => {
+                self.identify(member_id, instance_id).map_err(|refusal| refusal.error)?;
+                Ok(Some(Arc::clone(member_id)))
+            }
+        }
     }
 
     pub(in super::super) fn classic_sync(&mut self, sync: &Sync, change: &Change<'_>) -> Result<SyncAnswer, ErrorCode> {

@@ -27,6 +27,8 @@ impl GroupShard {
         now: Moment,
         actions: &mut Vec<Action>,
     ) {
+        // The timer can be late, and a member whose session is over must not keep its group alive.
+        self.tick(now, actions);
         let Some(scheduled) = self.groups.get_mut(group_id) else {
             actions.push(Action::Answer(waiter, Answer::DeleteGroup(ErrorCode::GroupIdNotFound)));
             return;

@@ -56,6 +56,15 @@ fn a_member_that_does_not_revoke_in_time_is_removed() {
 }
 
 #[test]
+fn a_late_timer_does_not_keep_a_group_from_being_deleted() {
+    let (mut harness, _) = setup(1, |_| {});
+    harness.beat(&joining("a")).unwrap();
+    harness.now.monotonic = harness.now.monotonic.after(Duration::from_secs(45));
+    let waiter = harness.delete_group();
+    assert_eq!(harness.answer(waiter), Some(Answer::DeleteGroup(ErrorCode::None)));
+}
+
+#[test]
 fn responses_wait_for_earlier_records_and_fail_with_them() {
     let (mut harness, _) = setup(2, |_| {});
     harness.is_log_prompt = false;

@@ -1,6 +1,8 @@
 //! Conversions between classic groups and consumer groups.
 
 use pillion_wire::ErrorCode;
+use pillion_wire::codec::encode_versioned;
+use pillion_wire::messages::consumer_protocol::{ConsumerProtocolSubscription, TopicPartition};
 
 use super::super::super::modern::record::Kind;
 use super::super::harness::{GROUP, Harness};
@@ -35,6 +37,26 @@ fn a_group_is_upgraded_by_its_first_consumer_and_downgraded_after_its_last() {
     converge(&mut harness, &cluster, &mut [&mut old]);
     assert_eq!((group_type(&harness), old.owned.len()), ("classic", 4));
     assert_eq!((old.member_id, harness.committed()), (member_id, Some(7)));
+}
+
+#[test]
+fn a_removed_classic_member_that_claims_partitions_needs_a_new_id() {
+    let (mut harness, _) = setup(4, |_| {});
+    harness.beat(&joining("a")).unwrap();
+    let owned_partitions = vec![TopicPartition { topic: "orders".to_owned(), partitions: vec![0] }];
+    let claim =
+        ConsumerProtocolSubscription { topics: vec!["orders".to_owned()], owned_partitions, ..Default::default() };
+    let join = |harness: &mut Harness, member_id: &str| {
+        let mut join = harness.join_request(member_id);
+        join.protocols[0].metadata = encode_versioned(&claim, 3).unwrap();
+        let waiter = harness.join(join);
+        harness.join_answer(waiter).unwrap()
+    };
+    let issued = join(&mut harness, "");
+    assert_eq!(issued.error, ErrorCode::MemberIdRequired);
+    assert_eq!(join(&mut harness, &issued.member_id).error, ErrorCode::None);
+    harness.leave(&[(&issued.member_id, None)]);
+    assert_eq!(join(&mut harness, &issued.member_id).error, ErrorCode::UnknownMemberId);
 }
 
 #[test]

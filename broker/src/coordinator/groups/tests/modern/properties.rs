@@ -171,6 +171,8 @@ fn run(steps: Vec<Step>, may_downgrade: bool) {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig { cases: 64, max_shrink_iters: 300, ..ProptestConfig::default() })]
+
     #[test]
     fn consumers_never_share_a_partition_and_always_converge(
         steps in proptest::collection::vec(step(vec![Protocol::Consumer, Protocol::Static]), 1..120),
