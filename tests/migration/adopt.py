@@ -40,8 +40,9 @@ class Directory:
             "Ops": [{"Key": "consumer_byte_rate", "Value": 5e6}],
         }
         admin.must("AlterClientQuotas", Entries=[quota])
+        admin.must("FindCoordinator", CoordinatorKeys=["billing"])
         self.epoch = admin.join(CONSUMER, "billing", "m", "orders")
-        self.queue = ShareSession(admin, "queue")
+        self.queue = ShareSession(admin, "queue", [("share.delivery.count.limit", "10")])
 
     def advance(self, *acknowledgements):
         """Commits the next offset, acknowledges some records and releases the others."""
@@ -88,8 +89,16 @@ class Directory:
         expect("the share group", [one["MemberId"] for one in group["Members"]], ["m"])
         admin.must(SHARE, GroupId="queue", MemberId="m", MemberEpoch=group["Members"][0]["MemberEpoch"])
         self.queue.epoch = 0
-        records = wait_for("records", lambda: acquired(self.queue.admin.must("ShareFetch", **self.queue.fetch())))
-        expect("the unacknowledged records", set(records), self.unacknowledged)
+        records = set()
+
+        def fetch_more():
+            # Records that were delivered several times come in smaller sets.
+            records.update(acquired(self.queue.admin.must("ShareFetch", **self.queue.fetch())))
+            return records >= self.unacknowledged
+
+        wait_for("the unacknowledged records", fetch_more)
+        fetch_more()
+        expect("the unacknowledged records", records, self.unacknowledged)
         print(f"{broker} has the user, the ACLs, the quota and both groups", flush=True)
 
 

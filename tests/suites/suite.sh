@@ -20,7 +20,7 @@ describe() {
   case $1 in
     librdkafka) echo "librdkafka 2.12.1 tests/ out of crate rdkafka-sys 4.10.0 (C/C++)" ;;
     librdkafka-noautocreate) echo "its tests for a broker with auto.create.topics.enable=false" ;;
-    franz-go) echo "franz-go v1.22.3 pkg/kgo (Go)" ;;
+    franz-go) echo "franz-go v1.22.3, package kgo (Go)" ;;
     franz-go-sasl-ssl) echo "the same over SASL_SSL, as a SCRAM-SHA-512 user with ACLs" ;;
     kafka-python) echo "kafka-python 3.0.12 test/integration (Python)" ;;
     rdkafka) echo "crate rdkafka 0.39.0 tests/ (Rust over librdkafka)" ;;
@@ -146,14 +146,21 @@ run_librdkafka() {
 
 # ---- franz-go -------------------------------------------------------------------------------
 
-go_tests() { # go_tests PACKAGE VERSION: builds the package's tests as ./tests
+go_module() { # go_module PACKAGE VERSION: creates a module that depends on the package and on what its tests need
   go mod init suites
   printf 'package suites\n\nimport _ "%s"\n' "$1" >deps.go
   go get -t "$1@$2"
-  go test -c -o tests "$1"
 }
 
-install_franz_go() { go_tests github.com/twmb/franz-go/pkg/kgo v1.22.3; }
+install_franz_go() {
+  go_module github.com/twmb/franz-go/pkg/kgo v1.22.3
+  cp -r "$(go list -m -f '{{.Dir}}' github.com/twmb/franz-go)" src
+  chmod -R u+w src
+  go mod edit -replace github.com/twmb/franz-go=./src
+  # The suite uses KGO_TEST_SCRAM for one test only. This makes every client log in with it, if it is set.
+  sed -i '/^func testClientOpts(/a if saslScram != nil { opts = append(opts, SASL(saslScram)) }' src/pkg/kgo/helpers_test.go
+  go test -c -o tests github.com/twmb/franz-go/pkg/kgo
+}
 
 # Tests whose body (or a helper it calls) opens a client on the seed brokers.
 tests_franz_go() {
@@ -200,7 +207,10 @@ run_franz_go() {
 
 # ---- kafka-go -------------------------------------------------------------------------------
 
-install_kafka_go() { go_tests github.com/segmentio/kafka-go v0.4.51; }
+install_kafka_go() {
+  go_module github.com/segmentio/kafka-go v0.4.51
+  go test -c -o tests github.com/segmentio/kafka-go
+}
 
 run_kafka_go() {
   [[ $bootstrap == localhost:9092 ]] || die "kafka-go's tests know only localhost:9092, node id 1"
