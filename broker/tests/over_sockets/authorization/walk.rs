@@ -25,6 +25,8 @@ pub(super) struct Walk {
     pub(super) topic_id: Uuid,
     advertised: BTreeMap<i16, RangeInclusive<i16>>,
     covered: BTreeSet<(i16, i16)>,
+    /// They are reported together, so that one run shows all of them.
+    failures: Vec<String>,
 }
 
 /// The values of all fields of a response whose names end with `suffix`.
@@ -63,15 +65,21 @@ impl Walk {
             set_acls(&mut self.admin, &granted);
             for &version in &versions {
                 let response = self.alice.call(&request(version), version);
-                assert!(errors(&response).contains(&expected), "{} {version} with {granted:?}: {response:?}", R::API);
+                self.require::<R>(
+                    errors(&response).contains(&expected),
+                    version,
+                    &format!("{expected} with {granted:?}"),
+                    &response,
+                );
             }
         }
         set_acls(&mut self.admin, acls);
         for version in versions {
             let response = self.alice.call(&request(version), version);
-            assert_eq!(errors(&response), errors(&self.admin.call(&request(version), version)), "{} {version}", R::API);
-            assert!(!errors(&response).iter().any(|code| DENIALS.contains(code)), "{} {version}: {response:?}", R::API);
-            self.check_throttle_time(&request(version), version, &errors(&response));
+            let (found, expected) = (errors(&response), errors(&self.admin.call(&request(version), version)));
+            let is_allowed = found == expected && !found.iter().any(|code| DENIALS.contains(code));
+            self.require::<R>(is_allowed, version, &format!("no denial, and a super user's {expected:?}"), &response);
+            self.check_throttle_time(&request(version), version);
         }
     }
 
@@ -88,10 +96,11 @@ impl Walk {
             set_acls(&mut self.admin, granted);
             for &version in &versions {
                 let response = self.alice.call(&request(version), version);
-                assert_eq!(format!("{response:?}").contains(text), is_shown, "{} {version}: {response:?}", R::API);
-                assert!(errors(&response).iter().all(|code| *code == 0), "{} {version}: {response:?}", R::API);
+                let holds = format!("{response:?}").contains(text) == is_shown
+                    && errors(&response).iter().all(|code| *code == 0);
+                self.require::<R>(holds, version, &format!("no error, and {text} shown: {is_shown}"), &response);
                 if is_shown {
-                    self.check_throttle_time(&request(version), version, &errors(&response));
+                    self.check_throttle_time(&request(version), version);
                 }
             }
         }
@@ -106,16 +115,19 @@ impl Walk {
     }
 
     /// A client over its quota gets a throttle time in every version that has the field, and nothing else changes.
-    fn check_throttle_time<R: Request<Response: Debug>>(&self, request: &R, version: i16, expected_errors: &[i64]) {
+    fn check_throttle_time<R: Request<Response: Debug>>(&mut self, request: &R, version: i16) {
         let is_throttled = |response: &R::Response| numbers(response, "throttle_time_ms").iter().any(|ms| *ms != 0);
         let has_field = (0..8).any(|_| is_throttled(&Codec::sample(&mut rand::random::<u64>, version)));
+        let expected = errors(&self.admin.call(request, version));
         let response = log_in(&self.broker, "limited").call(request, version);
-        assert_eq!(
-            (is_throttled(&response), &errors(&response)[..]),
-            (has_field, expected_errors),
-            "{} {version}",
-            R::API
-        );
+        let holds = is_throttled(&response) == has_field && errors(&response) == expected;
+        self.require::<R>(holds, version, &format!("{expected:?}, and a throttle time: {has_field}"), &response);
+    }
+
+    fn require<R: Request>(&mut self, holds: bool, version: i16, expected: &str, response: &dyn Debug) {
+        if !holds {
+            self.failures.push(format!("{} {version}: expected {expected}, got {response:?}", R::API));
+        }
     }
 }
 
@@ -129,8 +141,9 @@ fn every_version_of_every_api_is_authorized_and_throttled() {
     set_quota(&mut admin, ("user", "limited"), "request_percentage", Some(1e-15));
     eventually("throttling", || log_in(&broker, "limited").call(&MetadataRequest::default(), 12).throttle_time_ms > 0);
 
-    let mut walk = Walk { broker, admin, alice, topic_id, advertised, covered: BTreeSet::new() };
+    let mut walk = Walk { broker, admin, alice, topic_id, advertised, covered: BTreeSet::new(), failures: Vec::new() };
     cases::run(&mut walk);
+    assert!(walk.failures.is_empty(), "{}", walk.failures.join("\n"));
 
     let required = walk.advertised.iter().filter(|(key, _)| !EXEMPT.contains(key));
     let required = required.flat_map(|(key, versions)| versions.clone().map(|version| (*key, version)));
