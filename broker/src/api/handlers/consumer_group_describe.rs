@@ -9,7 +9,7 @@ use super::group_descriptions::{Described, describe, named};
 use crate::api::dispatch::{Call, Flow};
 use crate::api::network::Responder;
 use crate::coordinator::groups::modern::description::DescribedMember;
-use crate::coordinator::groups::modern::record::{Kind, Partition};
+use crate::coordinator::groups::modern::record::{Kind, Partition, sorted};
 use crate::metadata::catalogue::TopicsSnapshot;
 
 const MEMBER_TYPE_CLASSIC: i8 = 0;
@@ -55,7 +55,8 @@ fn member(DescribedMember { id, profile, current, target }: &DescribedMember, to
         client_host: profile.client_host.to_string(),
         subscribed_topic_names: profile.subscription.topics.iter().map(ToString::to_string).collect(),
         subscribed_topic_regex: Some(profile.subscription.regex.as_deref().unwrap_or_default().to_owned()),
-        assignment: assignment(current.assigned_partitions(), topics),
+        // As in Kafka, a partition belongs to its member until it has been revoked.
+        assignment: assignment(sorted(current.owned()).into_iter(), topics),
         target_assignment: assignment(target.iter().copied(), topics),
         member_type: if profile.classic.is_some() { MEMBER_TYPE_CLASSIC } else { MEMBER_TYPE_CONSUMER },
     }

@@ -73,7 +73,7 @@ pub(super) fn describe(
 /// A group is hidden from a principal that may not describe all of its assigned topics.
 fn check_topics(group: &ModernDescription, topics: &TopicsSnapshot, access: &Access) -> Result<(), Refusal> {
     let ids = |member: &DescribedMember| {
-        let partitions = member.target.iter().copied().chain(member.current.assigned_partitions());
+        let partitions = member.target.iter().copied().chain(member.current.owned());
         sorted(partitions.map(|(topic_id, _)| topic_id))
     };
     let ids = sorted(group.members.iter().flat_map(ids));

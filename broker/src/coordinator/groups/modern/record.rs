@@ -104,7 +104,7 @@ pub(crate) struct ShareTopic {
 
 impl Current {
     /// The partitions that no other member may be given.
-    pub(super) fn owned(&self) -> impl Iterator<Item = Partition> {
+    pub(crate) fn owned(&self) -> impl Iterator<Item = Partition> {
         self.assigned.iter().chain(&*self.revoking).map(|(partition, _)| *partition)
     }
 
