@@ -70,7 +70,7 @@ async fn credentials_are_private_and_go_only_to_their_cluster() -> Result<()> {
     }
     // This broker has no SASL, so a command succeeds only without the credentials.
     let (code, error) = run(&home, &[], "topic list").await?;
-    assert!(code == 1 && error.contains("does not support SASL"), "{error}");
+    assert!(code == 1 && error.contains("does not use SASL"), "{error}");
     for environment in [&[][..], &[("PILLION_PROFILE", "secure")]] {
         assert_eq!(run(&home, environment, &format!("topic list -b {}", broker.address())).await?.0, 0);
     }

@@ -117,7 +117,8 @@ async fn a_user_may_do_what_was_granted_until_it_is_denied_or_revoked() -> Resul
     fails_with(command(home, "user create alice --generate")?, "already exists").await?;
     fails_with(alice("acl grant alice --produce *")?, "ALTER on the cluster").await?;
     secured.admin("acl grant alice --produce orders.* --dry-run").await?;
-    fails_with(alice("produce orders.eu record")?, "TOPIC_AUTHORIZATION_FAILED").await?;
+    // A user who may write to no topic does not get a producer id.
+    fails_with(alice("produce orders.eu record")?, "CLUSTER_AUTHORIZATION_FAILED").await?;
 
     secured.admin("acl grant alice --produce orders.* --consume orders.eu --group billing").await?;
     succeeded(alice("produce orders.eu record")?).await?;
