@@ -1,6 +1,7 @@
 //! Share partitions over sockets: delivery, durability, dead letters and administration.
 
 mod administration;
+mod authorization;
 mod consumer;
 mod dead_letters;
 mod delivery;

@@ -153,7 +153,8 @@ fn what_cannot_be_changed_is_refused_and_changes_nothing() {
         (TOPIC, "", 42),
         (BROKER, "99", 42),
         (BROKER, "t", 42),
-        (GROUP, "g", 42),
+        (GROUP, "g", 40),
+        (GROUP, "", 42),
         (CLIENT_METRICS, "m", 42),
         (BROKER_LOGGER, "1", 40),
         (BROKER_LOGGER, "99", 42),
@@ -231,8 +232,8 @@ fn kinds_are_kafkas() {
 }
 
 #[test]
-fn groups_and_clients_metrics_have_no_settings() {
+fn client_metrics_have_no_settings() {
     let broker = TestBroker::fresh(&[]);
     let mut client = broker.client();
-    assert!(described(&mut client, GROUP, "g").is_empty() && described(&mut client, CLIENT_METRICS, "m").is_empty());
+    assert!(described(&mut client, CLIENT_METRICS, "m").is_empty());
 }

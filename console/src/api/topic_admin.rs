@@ -18,7 +18,7 @@ use super::{Api, Command, produce};
 /// The time that the broker may take to create or delete a topic.
 const TIMEOUT: Duration = Duration::from_secs(8);
 /// A client that creates one of these with other settings than the broker's would break groups or transactions.
-const INTERNAL_TOPICS: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
+const INTERNAL_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -106,6 +106,10 @@ pub(super) async fn change_topics(
     group: &Arc<str>,
     change: ShareTopicsChange,
 ) -> Result<(), Refusal> {
+    // A classic group may have an empty id, which must not turn this error into another.
+    if group.is_empty() {
+        return Err(group_refusal(ErrorCode::InvalidGroupId));
+    }
     let (sender, receiver) = oneshot::channel();
     broker.groups.change_share_topics(group, change, Box::new(move |changed| sender.send(changed).unwrap_or_default()));
     receiver.await.unwrap_or(Err(ErrorCode::NotCoordinator)).map(|_| ()).map_err(group_refusal)

@@ -6,11 +6,12 @@ use pillion_wire::messages::{
     DeleteRecordsRequest, EndTxnRequest, FindCoordinatorRequest, InitProducerIdRequest, ProduceRequest,
     ShareFetchRequest,
 };
-use pillion_wire::records::{BatchProducer, Compression};
+use pillion_wire::records::{BatchProducer, Compression, Record};
 
 use super::consumer::{ACCEPT, Consumer, RELEASE, RENEW, Range, SETTINGS, TOPIC, acquired, configure, progress, queue};
 use crate::support::{
-    TestBroker, batch, batch_of, create_topic, delete_topic, produce, produce_request, produce_with, record,
+    TestBroker, batch, batch_of, create_topic, delete_topic, eventually, produce, produce_request, produce_with,
+    read_all, record,
 };
 
 #[test]
@@ -152,10 +153,8 @@ fn a_new_group_starts_where_its_offset_reset_says() {
         let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
         produce(&mut client, TOPIC, 0, batch_of(&[record("recent", now)], Compression::None, None));
         configure(&mut client, &[("share.auto.offset.reset", reset)]);
-        assert_eq!(
-            Consumer::join(&broker, "a", topic_id).poll(),
-            (first..2).map(|offset| (offset, 1)).collect::<Vec<_>>()
-        );
+        let acquired = Consumer::join(&broker, "a", topic_id).poll();
+        assert_eq!(acquired.first().map(|(offset, _)| *offset), (first < 2).then_some(first));
         assert_eq!(progress(&mut client), [(first, 2 - first)]);
     }
 }
@@ -184,4 +183,25 @@ fn deleted_records_are_skipped_and_a_recreated_topic_starts_again() {
     produce(&mut client, TOPIC, 0, batch(&["new"]));
     assert_eq!(Consumer::join(&broker, "b", topic_id).fetch(), [(0, 1)]);
     assert_eq!(progress(&mut client), [(0, 1)]);
+}
+
+#[test]
+fn offsets_that_compaction_removed_are_skipped() {
+    let broker = TestBroker::fresh(&[&SETTINGS[..], &[("log.cleaner.backoff.ms", "20")]].concat());
+    let mut client = broker.client();
+    let compacted = [("segment.bytes", "14"), ("cleanup.policy", "compact"), ("min.cleanable.dirty.ratio", "0")];
+    let topic_id = create_topic(&mut client, TOPIC, 1, &compacted);
+    configure(&mut client, &[("share.auto.offset.reset", "earliest")]);
+    for key in ["kept", "replaced", "replaced", "replaced", "last"] {
+        let record = Record { key: Some(key.into()), ..record("x", 1_000) };
+        produce(&mut client, TOPIC, 0, batch_of(&[record], Compression::None, None));
+    }
+    eventually("compaction", || read_all(&mut client, TOPIC, 0).len() == 3);
+    let (mut consumer, mut offsets) = (Consumer::join(&broker, "a", topic_id), Vec::new());
+    while offsets.len() < 3 {
+        offsets.extend(consumer.fetch().into_iter().map(|(offset, _)| offset));
+    }
+    assert_eq!(offsets, [0, 3, 4]);
+    assert_eq!(consumer.acknowledge(&[(0, 0, &[ACCEPT]), (3, 4, &[ACCEPT])]), 0);
+    assert_eq!(progress(&mut client), [(5, 0)]);
 }

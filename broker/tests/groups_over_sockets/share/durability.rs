@@ -36,17 +36,21 @@ fn confirmed_acknowledgements_survive_a_power_cut() {
 fn an_acknowledgement_waits_for_its_sync_and_reports_a_failed_one() {
     let disk = SimulatedDisk::new();
     let broker = start_on(&disk, &[]);
-    let (_, topic_id) = queue(&broker, &["a"]);
+    let (_, topic_id) = queue(&broker, &["a", "b"]);
     let mut consumer = Consumer::join(&broker, "a", topic_id);
     consumer.fetch();
     let held = disk.hold_syncs_of(STATE_DIRECTORY);
     let request = consumer.acknowledge_request(&[(0, 0, &[ACCEPT])]);
     consumer.client.send(&request, 2);
     eventually("the sync", || held.waiting() > 0);
-    disk.fail_syncs(true);
+    consumer.client.stream().set_nonblocking(true).unwrap();
+    assert!(consumer.client.stream().peek(&mut [0]).is_err(), "the response came before the sync");
+    consumer.client.stream().set_nonblocking(false).unwrap();
     held.release();
     let response = consumer.client.receive::<ShareAcknowledgeRequest>(2);
-    assert_eq!(response.responses[0].partitions[0].error_code, ErrorCode::KafkaStorageError.code());
+    assert_eq!(response.responses[0].partitions[0].error_code, 0);
+    disk.fail_syncs(true);
+    assert_eq!(consumer.acknowledge(&[(1, 1, &[ACCEPT])]), ErrorCode::KafkaStorageError.code());
 }
 
 #[test]
