@@ -286,6 +286,8 @@ def consumer_groups(admin, client, topic_id):
 def share_groups(admin, client, topic_id):
     ask, group, api = client.ask, f"{client.user}.queue", "ShareGroupHeartbeat"
     admin.join(api, group, "first", f"{client.user}.topic")
+    first_fetch = {"Topics": [{"TopicId": topic_id, "Partitions": [{}]}], "MaxRecords": 1, "BatchSize": 1}
+    admin.must("ShareFetch", GroupId=group, MemberId="first", **first_fetch, MinBytes=1, MaxWaitMs=100)
     groups = [("existing", group), ("missing", f"{client.user}.missing")]
     for case, name in groups:
         ask(case, "ShareGroupDescribe", GroupIds=[name], IncludeAuthorizedOperations=True)

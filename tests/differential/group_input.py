@@ -124,6 +124,8 @@ def group_types(admin):
 def share_members(admin):
     admin.create_topics("members")
     epoch = admin.join(SHARE, "members", "m", "members")
+    everything = [{"GroupId": "members", "Topics": None}]
+    admin.ask("before the first fetch", "DescribeShareGroupOffsets", Groups=everything, show=lag)
     valid = {"GroupId": "members", "MemberId": "n", "SubscribedTopicNames": ["members"]}
     changes = [{"MemberId": ""}, {"MemberId": "x" * 37}, {"RackId": ""}]
     changes += [{"SubscribedTopicNames": names} for names in (None, [])]

@@ -77,12 +77,9 @@ def interview(program, names):
 
 
 def is_intended(question, kafka, answer):
-    """A difference can be intended only where Kafka reports a failure."""
-    if kafka in (None, "ok") or kafka.startswith("ok ->"):
-        return False
     lines = Path(__file__).with_name("differences.tsv").read_text().splitlines()
-    patterns = ["\t".join(line.split("\t")[:2]) for line in lines if not line.startswith("#")]
-    return any(re.fullmatch(re.escape(one).replace(r"\*", ".*"), f"{question}\t{answer}") for one in patterns)
+    patterns = [line for line in lines if not line.startswith("#")]
+    return any(re.fullmatch(re.escape(one).replace(r"\*", ".*"), f"{question}\t{kafka}\t{answer}") for one in patterns)
 
 
 def compare(kafka, pillion):

@@ -25,7 +25,9 @@ def kafka_tools(admin):
             tool, *arguments = command.split()
             name = f"org.apache.kafka.tools.{tool}"
             output = run([KAFKA, name, *login, *arguments], seconds=300)
-            admin.record(command, sorted(filter(None, map(str.strip, output.splitlines()))))
+            # Neither broker promises an order of ACLs or settings.
+            lines = (line.replace(",", " ").split() for line in output.splitlines())
+            admin.record(command, sorted(sorted(words) for words in lines if words))
             admin.settle()
 
 
