@@ -256,6 +256,7 @@ services:
       - --listener=SASL_SSL://0.0.0.0:9093
       - --listener=INTERNAL://0.0.0.0:9092=secure:9092
       - --set=listener.security.protocol.map=INTERNAL:SASL_SSL
+      - --set=listener.name.internal.sasl.enabled.mechanisms=SCRAM-SHA-512
       - --set=ui.listen=0.0.0.0:9180
       - --set=ui.allowed.hosts=secure
       - --set=ui.ssl.certificate.location=/var/lib/pillion/security/broker.pem

@@ -10,7 +10,7 @@ use super::Api;
 use super::connectors;
 use super::error::ApiError;
 use super::rows::json_response;
-use crate::health;
+use crate::health::{self, Part};
 use crate::history::{GroupLag, TOTALS, first_groups, now_ms, produced_records};
 use crate::memory::Reservation;
 use crate::process::{self, Process};
@@ -36,7 +36,7 @@ pub(super) async fn overview(
         (broker, process::look().filter(|_| is_monitor), watched)
     });
     let (broker, process, watched) = looked.await?;
-    let readiness = health::readiness(&watched, None);
+    let readiness = health::readiness(&watched, (!is_monitor).then_some(Part::Broker));
     let connectors = if is_monitor { watched.connectors() } else { Vec::new() };
     let user = watched.viewer().user().map(|user| {
         json!({ "name": user.name, "isMonitor": is_monitor, "isAdministrator": watched.permits(Role::Administrator) })

@@ -105,8 +105,13 @@ async fn the_shared_broker_manifest_carries_an_event_to_the_one_service_that_may
     let container = block(MANIFEST, "- name: connector");
     let arguments = [&list(&container, "args:"), &local[..], &["--set=ui.login=true"]].concat();
     let mut connector = Program::start_silent("connector", pillion(&arguments, &variables(&container), &places)?)?;
+    let database = postgres.connect().await?;
+    let slot = "SELECT FROM pg_replication_slots WHERE slot_name = 'order'";
+    wait_for("the slot", || async { Ok(database.query_opt(slot, &[]).await?) })
+        .await
+        .with_context(|| connector.log())?;
     until_ready(&connector, &console(&connector).await?).await?;
-    postgres.connect().await?.batch_execute(INSERT).await?;
+    database.batch_execute(INSERT).await?;
 
     let consume = |service: &str| {
         let deployment = MANIFEST.split("kind: Deployment").find(|text| text.contains(&format!("app: {service} ")));
