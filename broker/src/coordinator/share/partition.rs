@@ -37,12 +37,14 @@ pub(crate) struct Demand {
     pub(crate) is_first: bool,
 }
 
-/// How far from the start offset records may be delivered for the first time.
+/// How far from the start offset records may be acquired.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct InFlightLimit {
     pub(super) offsets: i64,
     /// The offsets beyond the limit that may be acquired to complete a batch.
     pub(super) overshoot: i64,
+    /// Whether it also applies to records that were delivered before, whose locks can split runs too.
+    pub(super) covers_retries: bool,
 }
 
 #[derive(Debug, Default)]
@@ -134,7 +136,7 @@ impl SharePartition {
         let (start, end) = (self.window.start(), self.window.end());
         let mut available = self.window.runs().filter(|run| run.state == State::Available).peekable();
         let (from, count) = available.peek().map_or((end, 0), |run| (run.first, run.count));
-        if count == 0 && from - start >= limit.offsets {
+        if (count == 0 || limit.covers_retries) && from - start >= limit.offsets {
             self.blocked_at = Some(start);
             return None;
         }
@@ -169,7 +171,7 @@ impl SharePartition {
             let within = self.window.within(batch.first.max(from), batch.last);
             for mut run in within.filter(|run| run.state == State::Available).collect::<Vec<_>>() {
                 let mut size = if demand.is_strict { demand.records - acquired.records } else { i64::MAX };
-                if run.count == 0 {
+                if run.count == 0 || limit.covers_retries {
                     let room = limit.offsets - (run.first - self.window.start());
                     size = size.min(if room <= 0 || demand.is_strict { room } else { room + limit.overshoot });
                 }

@@ -290,8 +290,8 @@ impl ShareShard {
 
     fn in_flight_limit(&self, config: &ShareConfig) -> InFlightLimit {
         match self.limits.memory.stored.has_room(RUN_BYTES, 95) {
-            true => InFlightLimit { offsets: config.record_locks, overshoot: OVERSHOOT_MAX },
-            false => InFlightLimit { offsets: RESERVED_RUNS as i64, overshoot: 0 },
+            true => InFlightLimit { offsets: config.record_locks, overshoot: OVERSHOOT_MAX, covers_retries: false },
+            false => InFlightLimit { offsets: RESERVED_RUNS as i64, overshoot: 0, covers_retries: true },
         }
     }
 

@@ -100,7 +100,8 @@ fn without_memory_acknowledgements_cannot_fragment_the_state_but_consumers_progr
     let _others = memory.stored.charge(75_000);
     let alternating: Vec<_> = (0..500).map(|offset| (2 * offset, 2 * offset, Accept)).collect();
     assert_eq!(harness.acknowledge(1, &alternating), ErrorCode::KafkaStorageError);
-    assert_eq!(harness.acknowledge(1, &[(0, 999, Accept)]), ErrorCode::None);
-    assert_eq!(harness.fetch(1, 1_000, false).len(), 8);
-    assert_eq!(harness.acknowledge(1, &[(1_000, 1_000, Accept), (1_001, 1_001, Release)]), ErrorCode::None);
+    assert_eq!(harness.acknowledge(1, &[(0, 999, Release)]), ErrorCode::None);
+    assert_eq!((harness.fetch(1, 1_000, false).len(), harness.fetch(2, 1, true)), (8, vec![]));
+    assert_eq!(harness.acknowledge(1, &[(0, 7, Accept)]), ErrorCode::None);
+    assert_eq!(harness.fetch(2, 1, true), [(8, 2)]);
 }
