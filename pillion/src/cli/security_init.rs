@@ -12,7 +12,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use self::certificates::Certificates;
-use self::files::{CA, JAVA, KCAT, LIBRDKAFKA, SERVER, Setup, USERS};
+use self::files::{CA, JAVA, LIBRDKAFKA, SERVER, Setup, USERS};
 use super::password;
 use super::text::{escaped_lines, write_json};
 
@@ -102,7 +102,6 @@ impl Init {
             bootstrap: address(&hosts[0], self.port),
             admin: &self.admin,
             password: password::generate(),
-            kcat_password: password::generate(),
             certificates: Certificates::generate(&hosts, self.days).context("cannot generate the certificates")?,
         };
         ensure!(!setup.directory.is_empty(), "the root directory cannot be used; choose another");
@@ -142,8 +141,7 @@ impl Init {
 
 fn instructions(directory: &Path, setup: &Setup<'_>, hosts: &[String]) -> String {
     let path = |name| shell_word(&directory.join(name).to_string_lossy());
-    let [ca, users, server, java, librdkafka, kcat] = [CA, USERS, SERVER, JAVA, LIBRDKAFKA, KCAT].map(path);
-    let kcat_user = setup.kcat_user();
+    let [ca, users, server, java, librdkafka] = [CA, USERS, SERVER, JAVA, LIBRDKAFKA].map(path);
     let (admin, bootstrap, hosts) = (setup.admin, shell_word(&setup.bootstrap), hosts.join(", "));
     let indented = |settings: String| settings.lines().map(|line| format!("  {line}\n")).collect::<String>();
     let (java_settings, librdkafka_settings) =
@@ -163,10 +161,10 @@ Connect as {admin}, and add a user:
 
 Java clients and Kafka's tools ({java}):
 {java_settings}
-librdkafka 2.6.1 or later ({librdkafka}):
+librdkafka ({librdkafka}):
 {librdkafka_settings}
-kcat, which logs in with PLAIN as the second super user {kcat_user}, so that older versions work too:
-  kcat -F {kcat} -b {bootstrap} -L"
+kcat:
+  kcat -F {librdkafka} -b {bootstrap} -L"
     )
 }
 

@@ -125,7 +125,7 @@ async fn a_user_may_do_what_was_granted_until_it_is_denied_or_revoked() -> Resul
     assert_eq!(succeeded(alice("consume orders.eu --group billing --from start -n 1")?).await?, "hello\n");
     assert_eq!(secured.json("acl list alice --topic orders.eu").await?.as_array().unwrap().len(), 5);
     let mut kcat = Command::new("kcat");
-    kcat.arg("-F").arg(home.path().join(DIRECTORY).join("kcat.properties"));
+    kcat.arg("-F").arg(home.path().join(DIRECTORY).join("librdkafka.properties"));
     kcat.args(["-C", "-t", "orders.eu", "-e", "-q"]);
     assert_eq!(succeeded(kcat).await?, "hello\n");
 

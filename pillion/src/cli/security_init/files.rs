@@ -18,10 +18,9 @@ const BROKER_KEY: &str = "broker.key";
 pub(super) const USERS: &str = "users.txt";
 pub(super) const JAVA: &str = "client.properties";
 pub(super) const LIBRDKAFKA: &str = "librdkafka.properties";
-pub(super) const KCAT: &str = "kcat.properties";
 pub(super) const SERVER: &str = "server.properties";
 
-pub(super) const NAMES: [&str; 9] = [CA, CA_KEY, BROKER, BROKER_KEY, USERS, JAVA, LIBRDKAFKA, KCAT, SERVER];
+pub(super) const NAMES: [&str; 8] = [CA, CA_KEY, BROKER, BROKER_KEY, USERS, JAVA, LIBRDKAFKA, SERVER];
 
 const PUBLIC: u32 = 0o644;
 const SECRET: u32 = 0o600;
@@ -36,8 +35,6 @@ pub(super) struct Setup<'a> {
     pub(super) bootstrap: String,
     pub(super) admin: &'a str,
     pub(super) password: String,
-    /// The password of [`Setup::kcat_user`].
-    pub(super) kcat_password: String,
     pub(super) certificates: Certificates,
 }
 
@@ -54,7 +51,6 @@ impl Setup<'_> {
             (USERS, SECRET, &format!("{}={}\n", self.admin, self.password)),
             (JAVA, SECRET, &self.java(&self.password)),
             (LIBRDKAFKA, SECRET, &self.librdkafka(&self.password)),
-            (KCAT, SECRET, &self.librdkafka_login("PLAIN", &self.kcat_user(), &self.kcat_password)),
             (SERVER, SECRET, &self.server()),
         ];
         let mut created = Vec::new();
@@ -69,15 +65,9 @@ impl Setup<'_> {
         result
     }
 
-    /// A PLAIN user for kcat, because distributions ship it with a librdkafka whose SCRAM Kafka 4 and pillion refuse.
-    /// It is a separate user, so that the admin has no password that `pillion user set-password` cannot change.
-    pub(super) fn kcat_user(&self) -> String {
-        format!("{}-kcat", self.admin)
-    }
-
     fn server(&self) -> String {
-        let Self { listener, bootstrap, admin, kcat_password, .. } = self;
-        let (directory, kcat) = (java_escaped(self.directory), self.kcat_user());
+        let Self { listener, bootstrap, admin, .. } = self;
+        let directory = java_escaped(self.directory);
         format!(
             "\
 # Every client connects over TLS and logs in.
@@ -85,16 +75,12 @@ listeners=SASL_SSL://{listener}
 advertised.listeners=SASL_SSL://{bootstrap}
 ssl.keystore.location={directory}/{BROKER}
 ssl.keystore.key.location={directory}/{BROKER_KEY}
-sasl.enabled.mechanisms=SCRAM-SHA-512,SCRAM-SHA-256,PLAIN
+sasl.enabled.mechanisms=SCRAM-SHA-512,SCRAM-SHA-256
 sasl.scram.users.file={directory}/{USERS}
-
-# PLAIN is for kcat with librdkafka before 2.6.1, whose SCRAM is faulty.
-# If you do not need it, remove this line, PLAIN above, and {kcat} below.
-listener.name.sasl_ssl.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_{kcat}=\"{kcat_password}\";
 
 # Other users may do only what `pillion acl grant` allows.
 authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
-super.users=User:{admin};User:{kcat}
+super.users=User:{admin}
 "
         )
     }
@@ -115,17 +101,13 @@ ssl.truststore.location={directory}/{CA}
     }
 
     pub(super) fn librdkafka(&self, password: &str) -> String {
-        self.librdkafka_login("SCRAM-SHA-512", self.admin, password)
-    }
-
-    fn librdkafka_login(&self, mechanism: &str, user: &str, password: &str) -> String {
-        let Self { directory, bootstrap, .. } = self;
+        let Self { directory, bootstrap, admin, .. } = self;
         format!(
             "\
 bootstrap.servers={bootstrap}
 security.protocol=SASL_SSL
-sasl.mechanism={mechanism}
-sasl.username={user}
+sasl.mechanism=SCRAM-SHA-512
+sasl.username={admin}
 sasl.password={password}
 ssl.ca.location={directory}/{CA}
 "
