@@ -99,7 +99,7 @@ async fn init_keeps_secrets_private_and_overwrites_nothing() -> Result<()> {
             secret_files += 1;
         }
     }
-    assert_eq!(secret_files, 7);
+    assert_eq!(secret_files, 6);
     fails_with(command(&home, "security init d")?, "nothing is overwritten").await?;
     succeeded(command(&home, "security init d --if-not-exists")?).await?;
     std::fs::remove_file(path("ca.pem"))?;

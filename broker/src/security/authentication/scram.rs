@@ -114,7 +114,8 @@ impl<'a> ClientFirst<'a> {
         let nonce = format!("{}{}", self.nonce, URL_SAFE_NO_PAD.encode(rand::random::<[u8; 24]>()));
         let challenge = format!("r={nonce},s={},i={}", STANDARD.encode(&credential.salt), credential.iterations);
         let (binding, transcript) = (STANDARD.encode(self.header), format!("{},{challenge}", self.bare));
-        (challenge.into(), Challenged { user: self.user, mechanism, credential, binding, nonce, transcript })
+        let (user, client_nonce_length) = (self.user, self.nonce.len());
+        (challenge.into(), Challenged { user, mechanism, credential, binding, nonce, client_nonce_length, transcript })
     }
 }
 
@@ -136,6 +137,8 @@ pub(crate) struct Challenged {
     credential: CredentialRecord,
     binding: String,
     nonce: String,
+    /// The length of the client's part of `nonce`.
+    client_nonce_length: usize,
     /// The first two messages, which the proof covers.
     transcript: String,
 }
@@ -152,9 +155,8 @@ impl Challenged {
         }
         match attributes.next().and_then(|nonce| nonce.strip_prefix("r=")) {
             Some(nonce) if nonce == self.nonce => {}
-            Some(nonce) if nonce.ends_with(&self.nonce) => {
-                return Err("the nonce has a prefix, which librdkafka before 2.6.1 adds; upgrade the client");
-            }
+            // librdkafka before 2.6.1 repeats its own nonce in front. The proof still covers the broker's.
+            Some(nonce) if nonce.strip_suffix(&self.nonce) == Some(&self.nonce[..self.client_nonce_length]) => {}
             _ => return Err("the nonce is not the one that the broker sent"),
         }
         let signed = format!("{},{covered}", self.transcript);

@@ -81,13 +81,15 @@ fn alter(client: &mut Client, deleted: &[&str], upsertions: Vec<ScramCredentialU
 }
 
 #[test]
-fn only_the_right_password_with_the_exact_nonce_and_binding_logs_in() {
+fn only_the_right_password_with_the_right_nonce_and_binding_logs_in() {
     let broker = broker_with(&SCRAM, &[]);
     let mut client = log_in_with(&broker, &SHA_512, ("admin", "secret"), |nonce| format!("c=biws,r={nonce}")).unwrap();
     assert!(is_served(&mut client));
     assert!(log_in(&broker, "admin", "guess").is_none() && log_in(&broker, "nobody", "secret").is_none());
+    let old_librdkafka = |nonce: &str| format!("c=biws,r=mine{nonce}");
+    assert!(log_in_with(&broker, &SHA_256, ("admin", "secret"), old_librdkafka).is_some());
     let finals: [fn(&str) -> String; 3] =
-        [|nonce| format!("c=biws,r=mine{nonce}"), |_| "c=biws,r=mine".to_owned(), |nonce| format!("c=eSws,r={nonce}")];
+        [|nonce| format!("c=biws,r=x{nonce}"), |_| "c=biws,r=mine".to_owned(), |nonce| format!("c=eSws,r={nonce}")];
     assert!(finals.into_iter().all(|finish| log_in_with(&broker, &SHA_256, ("admin", "secret"), finish).is_none()));
     for first in ["", "n,,", "n,a=root,n=admin,r=a", "p=tls-unique,,n=admin,r=a", "n,,n=a=b,r=a", "n,,m=x,n=admin,r=a"]
     {
