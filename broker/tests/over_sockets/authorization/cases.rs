@@ -222,7 +222,9 @@ fn new_groups(walk: &mut Walk) {
 }
 
 fn share_groups(walk: &mut Walk) {
-    let (queue, member) = (|| "queue".to_owned(), || Some("AAAAAAAAAAAAAAAAAAAAAg".to_owned()));
+    let queue = || "queue".to_owned();
+    // A share session belongs to the principal that opened it, so each request is a new member's.
+    let member = || Some(format!("{:021}g", rand::random::<u64>()));
     let group = |operation| allow(3, "queue", operation);
     let topics = vec![new!(alter_share_group_offsets::AlterShareGroupOffsetsRequestTopic {
         topic_name: orders(),
@@ -257,7 +259,7 @@ fn share_groups(walk: &mut Walk) {
         batch_size: 1,
         topics: topics
     });
-    walk.needs(&[group(READ), topic(READ)], |_| fetch.clone());
+    walk.needs(&[group(READ), topic(READ)], |_| ShareFetchRequest { member_id: member(), ..fetch.clone() });
     walk.needs(&[group(READ)], |_| new!(ShareAcknowledgeRequest { group_id: Some(queue()), member_id: member() }));
 }
 
