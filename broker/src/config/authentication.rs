@@ -123,6 +123,13 @@ impl AuthenticationSettings {
         let mapped = map.into_iter().find(|(name, _)| name.eq_ignore_ascii_case(listener));
         mapped.map(|(_, protocol)| protocol).or_else(|| SecurityProtocol::parse(listener))
     }
+
+    /// Whether the map secures a listener with a name of its own. Kafka's default map does not.
+    fn maps_secured_listener(&self) -> bool {
+        let map = self.global().get(PROTOCOL_MAP).and_then(protocol_map).unwrap_or_default();
+        map.iter()
+            .any(|(name, protocol)| *protocol != SecurityProtocol::Plaintext && SecurityProtocol::parse(name).is_none())
+    }
 }
 
 /// Parses `NAME:PROTOCOL,…`. A name may appear only once.
@@ -252,14 +259,16 @@ impl BrokerConfig {
 
     /// The protocol of a listener: its entry in `listener.security.protocol.map`, or else the protocol of that name.
     ///
-    /// Any other listener is PLAINTEXT, unless its name starts with `SASL_` or another listener is secured. Then the
-    /// entry was probably forgotten, the result is `None`, and the broker does not start.
+    /// Any other listener is PLAINTEXT, unless its name starts with `SASL_` or another listener is secured, even
+    /// one that is only in the map. Then the entry was probably forgotten or misspelled, the result is `None`, and
+    /// the broker does not start.
     #[must_use]
     pub fn security_protocol(&self, listener: &str) -> Option<SecurityProtocol> {
         let explicit = |name: &str| self.authentication.explicit_protocol(name);
         explicit(listener).or_else(|| {
             let mut others = self.listeners.iter().filter_map(|other| explicit(&other.name));
-            let is_open = others.all(|protocol| protocol == SecurityProtocol::Plaintext);
+            let is_open = others.all(|protocol| protocol == SecurityProtocol::Plaintext)
+                && !self.authentication.maps_secured_listener();
             (is_open && !listener.starts_with("SASL_")).then_some(SecurityProtocol::Plaintext)
         })
     }

@@ -115,7 +115,9 @@ impl BrokerSecurity<'_> {
             _ if name.starts_with("ssl.") => (SecurityProtocol::uses_tls, "SSL or SASL_SSL"),
             // The console's users need no listener.
             _ if name.starts_with("sasl.scram.users") && (has_acls || is_any_secured(protocols)) => return,
-            _ if name.starts_with("sasl.") => (SecurityProtocol::uses_sasl, "SASL_SSL or SASL_PLAINTEXT"),
+            _ if name.starts_with("sasl.") || name == "connections.max.reauth.ms" => {
+                (SecurityProtocol::uses_sasl, "SASL_SSL or SASL_PLAINTEXT")
+            }
             _ => (|protocol| protocol != SecurityProtocol::Plaintext, "TLS or SASL"),
         };
         let origin = &setting.origin;

@@ -34,6 +34,7 @@ fn what_cannot_be_honoured_is_refused_by_name() {
     refused(&["SSL"], &[("ssl.keystore.location", "/missing.pem")], "/missing.pem");
     refused(&["SSL"], &[("ssl.keystore.location", &expired)], "expired");
     refused(&["SASL_OTHER"], &[], "listener SASL_OTHER has no entry");
+    refused(&["CLIENT"], &[(MAP, "CLEINT:SASL_SSL")], "listener CLIENT has no entry");
     refused(&["TYPO", "SSL"], &[(MAP, "EXTERNAL:SSL")], "listener TYPO has no entry");
     refused(&["PLAINTEXT"], &[("principal.builder.class", "com.example.Builder")], "com.example.Builder");
     refused(&["PLAINTEXT"], &[("sasl.scram.users", "a=b,hunter2")], "entry 2");
