@@ -74,11 +74,6 @@ fn flags_that_scripts_rely_on_are_taken() {
         "config keys --markdown",
         "consume a b --from 2026-01-31T12:00:00Z --to @5 --key k --header h=v --header h --pretty",
         "consume t --group g -n 1",
-        "consume t --group g --group-protocol consumer",
-        "consume t --share-group g --ack reject --exit-at-end",
-        "group list --type share --type Consumer",
-        "group config g --set a=b --unset c",
-        "group reset-offsets g --share --topic t --to start",
         "produce t f.json -k 1",
         "produce t --json --rate 10",
         "group list --state stable --json",
@@ -97,6 +92,21 @@ fn flags_that_scripts_rely_on_are_taken() {
         "version --json",
         "generate completions zsh",
         "generate man d",
+    ] {
+        if let Err(error) = parsed(arguments) {
+            panic!("{arguments}\n{error}");
+        }
+    }
+}
+
+#[test]
+fn flags_for_consumer_and_share_groups_are_taken() {
+    for arguments in [
+        "consume t --group g --group-protocol consumer",
+        "consume t --share-group g --ack reject --exit-at-end",
+        "group list --type share --type Consumer",
+        "group config g --set a=b --unset c",
+        "group reset-offsets g --share --topic t --to start",
     ] {
         if let Err(error) = parsed(arguments) {
             panic!("{arguments}\n{error}");

@@ -10,7 +10,7 @@ use tokio::io::AsyncWriteExt;
 
 use super::sidecar::Broker;
 
-mod types;
+mod consumer_and_share;
 
 /// Exit code, standard output and standard error.
 type Ended = (Option<i32>, String, String);

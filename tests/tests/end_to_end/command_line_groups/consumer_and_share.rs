@@ -156,6 +156,10 @@ async fn a_record_that_cannot_be_printed_is_not_acknowledged() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "downloads confluent-kafka; CI runs it"]
 async fn the_work_queue_example_accepts_retries_and_rejects() -> Result<()> {
+    let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/queue/run.sh");
+    // The first run installs the client, which must not count against the waits below.
+    let errors = String::from_utf8(Command::new(&script).output().await?.stderr)?;
+    ensure!(errors.contains("Usage: worker.py"), "{errors}");
     let (broker, folder) = (start().await?, tempfile::tempdir()?);
     run(&broker, "topic create jobs -p 1").await?;
     run(&broker, "topic create dlq.jobs -p 1").await?;
@@ -167,7 +171,7 @@ async fn the_work_queue_example_accepts_retries_and_rejects() -> Result<()> {
 
     let job = r#"job=$(cat); echo "$job" >>attempts
         case $job in flaky) [ "$(grep -c flaky attempts)" = 2 ] || exit 75 ;; invalid) exit 1 ;; hopeless) exit 75 ;; esac"#;
-    let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/queue/run.sh"));
+    let mut command = Command::new(script);
     command.args([broker.address(), "jobs", "workers", "sh", "-c"]).arg(format!("cd \"$0\"; {job}")).arg(folder.path());
     command.kill_on_drop(true);
     let mut worker = Program::start_silent("the worker", command)?;
