@@ -82,6 +82,7 @@ impl BrokerSecurity<'_> {
     pub(super) fn apply(mut self, config: &mut BrokerConfig) {
         let own = self.plain.iter().filter(|(key, _)| base(key).is_some() && !is_shared(key));
         let given: Vec<(&str, &Setting)> = own.chain(self.of_broker).map(|(key, setting)| (*key, setting)).collect();
+        let other_problems = self.problems.len();
         for (key, setting) in &given {
             if let Err(error) = config.set(key, &setting.value) {
                 self.problems.push(format!("{error} ({})", setting.origin));
@@ -95,7 +96,8 @@ impl BrokerSecurity<'_> {
         }
         self.check_unclaimed();
         self.check_authorizer(config);
-        if self.problems.is_empty()
+        // After a problem with these settings, the broker would only repeat it.
+        if self.problems.len() == other_problems
             && let Err(error) = config.validate_security()
         {
             let origin = self.plain.get(PROTOCOL_MAP).or(self.plain.get(keys::LISTENERS));

@@ -113,12 +113,12 @@ async fn the_shared_broker_manifest_carries_an_event_to_the_one_service_that_may
     until_ready(&connector, &console(&connector).await?).await?;
     database.batch_execute(INSERT).await?;
 
-    let consume = |service: &str| {
+    let consume = |service: &str, flags: &[&str]| {
         let deployment = MANIFEST.split("kind: Deployment").find(|text| text.contains(&format!("app: {service} ")));
         let given = variables(&block(deployment.unwrap(), &format!("- name: {service}")));
         let given: Vec<_> =
             given.into_iter().map(|(name, value)| (name.replace("KAFKA_", "PILLION_"), value)).collect();
-        let arguments = ["consume", "outbox.event.order", "-b", &address, "--group", service, "-n", "1"];
+        let arguments = [&["consume", "outbox.event.order", "-b", &address, "-n", "1"], flags].concat();
         pillion(&arguments, &given, &places)
     };
     let is_created = || async {
@@ -128,8 +128,8 @@ async fn the_shared_broker_manifest_carries_an_event_to_the_one_service_that_may
             .then_some(()))
     };
     wait_for("the event's topic", is_created).await.with_context(|| connector.log())?;
-    ensure!(succeeds(&mut consume("payment")?).await?.contains("first event"));
-    let refused = succeeds(&mut consume("order")?).await.err().context("order reads its own events")?;
+    ensure!(succeeds(&mut consume("payment", &["--group=payment"])?).await?.contains("first event"));
+    let refused = succeeds(&mut consume("order", &[])?).await.err().context("order reads its own events")?;
     ensure!(refused.to_string().to_lowercase().contains("authoriz"), "{refused}");
     for program in [&mut connector, &mut broker] {
         ensure!(!program.log().contains("secret-"), "{}", program.log());
