@@ -79,7 +79,7 @@ impl Walk {
             let (found, expected) = (errors(&response), errors(&self.admin.call(&request(version), version)));
             let is_allowed = found == expected && !found.iter().any(|code| DENIALS.contains(code));
             self.require::<R>(is_allowed, version, &format!("no denial, and a super user's {expected:?}"), &response);
-            self.check_throttle_time(&request(version), version);
+            self.check_throttle_time(&request, version);
         }
     }
 
@@ -100,7 +100,7 @@ impl Walk {
                     && errors(&response).iter().all(|code| *code == 0);
                 self.require::<R>(holds, version, &format!("no error, and {text} shown: {is_shown}"), &response);
                 if is_shown {
-                    self.check_throttle_time(&request(version), version);
+                    self.check_throttle_time(&request, version);
                 }
             }
         }
@@ -115,11 +115,11 @@ impl Walk {
     }
 
     /// A client over its quota gets a throttle time in every version that has the field, and nothing else changes.
-    fn check_throttle_time<R: Request<Response: Debug>>(&mut self, request: &R, version: i16) {
+    fn check_throttle_time<R: Request<Response: Debug>>(&mut self, request: &impl Fn(i16) -> R, version: i16) {
         let is_throttled = |response: &R::Response| numbers(response, "throttle_time_ms").iter().any(|ms| *ms != 0);
         let has_field = (0..8).any(|_| is_throttled(&Codec::sample(&mut rand::random::<u64>, version)));
-        let expected = errors(&self.admin.call(request, version));
-        let response = log_in(&self.broker, "limited").call(request, version);
+        let expected = errors(&self.admin.call(&request(version), version));
+        let response = log_in(&self.broker, "limited").call(&request(version), version);
         let holds = is_throttled(&response) == has_field && errors(&response) == expected;
         self.require::<R>(holds, version, &format!("{expected:?}, and a throttle time: {has_field}"), &response);
     }
