@@ -118,12 +118,18 @@ impl Partition {
             true => view.aborted(from, view.offset_behind(from, bytes, end)?),
             false => Ok(Vec::new()),
         };
-        self.look(|state| Ok((state.log.segments().view_aborted(from), ())), find)
+        // Retention may have deleted the records since they were read, and the list of their aborts with them.
+        let take = |state: &State| {
+            state.log.segments().check_range(from)?;
+            Ok((state.log.segments().view_aborted(from), ()))
+        };
+        self.look(take, find)
     }
 
-    /// Whether [`Partition::aborted_transactions`] from `from` on would look into any file.
+    /// Whether [`Partition::aborted_transactions`] from `from` on would look into any file, or fail.
     pub(crate) fn tells_of_aborted(&self, from: i64) -> bool {
-        self.state.lock().log.segments().tells_of_aborted(from)
+        let state = self.state.lock();
+        state.log.segments().check_range(from).is_err() || state.log.segments().tells_of_aborted(from)
     }
 
     /// Whether `offset` is in a segment that nothing is appended to any more. A read of it ends with that segment.

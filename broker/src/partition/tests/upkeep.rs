@@ -70,6 +70,16 @@ fn the_partition_answers_while_the_names_of_deleted_segments_are_synced() {
 }
 
 #[test]
+fn the_aborts_of_records_that_were_deleted_after_their_read_are_not_reported_as_none() {
+    let partition = partition(&SimulatedDisk::new(), Durability::Sync);
+    fill(&partition, 60);
+    assert!(partition.aborted_transactions(10, 100, 60).expect("looks up").is_empty());
+    delete_records(&partition, 40).expect("deletes");
+    assert!(partition.tells_of_aborted(10));
+    assert!(matches!(partition.aborted_transactions(10, 100, 60), Err(LogError::OffsetOutOfRange { .. })));
+}
+
+#[test]
 fn a_start_that_could_not_be_written_down_is_nobodys() {
     let partition = partition(&SimulatedDisk::new(), Durability::Sync);
     fill(&partition, 60);

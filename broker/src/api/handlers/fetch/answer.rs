@@ -185,7 +185,9 @@ fn data(place: Place, isolation: Isolation) -> PartitionData {
         Ok(aborted) => data.aborted_transactions = aborted.map(|aborted| aborted.iter().map(in_answer).collect()),
         // Without the list a reader would take aborted records for committed ones.
         Err(error) => {
-            tracing::error!(%error, "cannot read a transaction index");
+            if ErrorCode::from(&error) != ErrorCode::OffsetOutOfRange {
+                tracing::error!(%error, "cannot read a transaction index");
+            }
             (data.error_code, data.records) = (ErrorCode::from(&error).code(), None);
         }
     }
