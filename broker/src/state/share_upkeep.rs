@@ -95,6 +95,12 @@ impl BrokerState {
         topic: Option<Arc<str>>,
         stop: &CancellationToken,
     ) -> Result<(), Obstacle> {
+        let source =
+            self.topics.snapshot().by_id(&key.topic_id).and_then(|topic| topic.partition(key.partition).cloned());
+        if let Some(source) = source.as_ref().filter(|source| !source.is_offline()) {
+            // An unclean start may have shortened the log. This forgets the offsets that now belong to other records.
+            let _ = self.shares.position(key, source, self.leader_epoch(), 1);
+        }
         // A shard that has stopped serving reports its dead letters again once it is reloaded.
         let Ok(waiting) = self.shares.dead_letters(key).await else { return Ok(()) };
         let mut left = LETTERS_PER_TURN;
@@ -104,8 +110,6 @@ impl BrokerState {
             (taken > 0).then_some(Run { last: run.first + taken - 1, ..run })
         };
         let runs: Vec<Run> = waiting.into_iter().map_while(within_turn).collect();
-        let source =
-            self.topics.snapshot().by_id(&key.topic_id).and_then(|topic| topic.partition(key.partition).cloned());
         // A group that consumes its own dead-letter topic would otherwise fill it for ever.
         if let Some((source, topic)) = source.zip(topic).filter(|(source, topic)| source.topic() != topic) {
             let (broker, group, letters) = (Arc::clone(self), Arc::clone(&key.group), runs.clone());

@@ -37,10 +37,15 @@ async fn delete(call: &Call, request: DeleteShareGroupOffsetsRequest) -> Result<
     let found: Vec<_> = names.into_iter().map(|name| (find(&name), name)).collect();
     let topic_ids = found.iter().filter_map(|(found, _)| found.as_ref().ok().copied()).collect();
     change_topics(broker, &group, ShareTopicsChange::Remove(topic_ids)).await?;
+    let is_still_empty = || match broker.groups.share_group(&group) {
+        Ok(Some(status)) if !status.is_empty => Err((ErrorCode::NonEmptyGroup, "a member has just joined the group")),
+        _ => Ok(()),
+    };
     let mut responses = Vec::new();
     for (found, topic_name) in found {
         let topic_id = found.as_ref().copied().unwrap_or_default();
-        let deleted = async { broker.shares.delete(&group, Some(found?)).await.map_err(group_refusal) };
+        let deleted =
+            async { broker.shares.delete(&group, Some(found?), &is_still_empty).await.map_err(group_refusal) };
         let (error_code, error_message) = coded(deleted.await);
         responses.push(TopicResult { topic_name, topic_id, error_code, error_message });
     }

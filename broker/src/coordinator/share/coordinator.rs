@@ -214,16 +214,18 @@ impl ShareCoordinator {
         })
     }
 
-    /// Deletes a group's state for one topic, or for all topics.
+    /// Deletes a group's state for one topic, or for all topics. `check` runs under each shard's lock, and can refuse.
     pub(crate) fn delete(
         &self,
         group: &Arc<str>,
         topic_id: Option<Uuid>,
+        check: &(dyn Fn() -> Result<(), Refusal> + Sync),
     ) -> impl Future<Output = Result<(), ErrorCode>> + use<> {
         let is_deleted = |key: &ShareKey| topic_id.is_none_or(|id| id == key.topic_id);
         let delete = |shard: &HostedShard| {
-            let deleted = request(Ok(shard), |core, waiter, _, actions| {
-                core.delete(ShareKey::of_group(group), is_deleted, waiter, actions)
+            let deleted = request(Ok(shard), |core, waiter, _, actions| match check() {
+                Ok(()) => core.delete(ShareKey::of_group(group), is_deleted, waiter, actions),
+                Err(refusal) => actions.push(Action::Answer(waiter, Err(refusal))),
             });
             // An earlier deletion of the same state may not be durable yet.
             (deleted, read_durable(shard, |_| ()))
@@ -240,7 +242,7 @@ impl ShareCoordinator {
 
     /// Deletes all state of a group, and calls `done` once that is durable.
     pub(crate) fn delete_group(&self, group: &Arc<str>, done: Box<dyn FnOnce(Result<(), ErrorCode>) + Send>) {
-        let deleted = self.delete(group, None);
+        let deleted = self.delete(group, None, &|| Ok(()));
         match self.shards.all().next() {
             Some(shard) => shard.spawn(async move { done(deleted.await) }),
             None => done(self.check_loaded()),
