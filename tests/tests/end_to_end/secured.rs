@@ -130,7 +130,8 @@ async fn the_shared_broker_manifest_carries_an_event_to_the_one_service_that_may
     wait_for("the event's topic", is_created).await.with_context(|| connector.log())?;
     ensure!(succeeds(&mut consume("payment", &["--group=payment"])?).await?.contains("first event"));
     let refused = succeeds(&mut consume("order", &[])?).await.err().context("order reads its own events")?;
-    ensure!(refused.to_string().to_lowercase().contains("authoriz"), "{refused}");
+    // The command looks the topic up in a listing, which omits it.
+    ensure!(refused.to_string().contains("topic outbox.event.order"), "{refused}");
     for program in [&mut connector, &mut broker] {
         ensure!(!program.log().contains("secret-"), "{}", program.log());
         program.terminate().await?;
