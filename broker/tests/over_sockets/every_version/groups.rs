@@ -53,14 +53,14 @@ fn consumer_and_share_groups(world: &mut World) {
         topic_partitions: Some(Vec::new()),
         ..Default::default()
     };
-    world.ask(join, |_, answer| assert_eq!(answer.assignment.unwrap().topic_partitions.len(), 1));
+    world.ask(join, |_, answer| assert_eq!(answer.assignment.map(|own| own.topic_partitions.len()), Some(1)));
     let join = |_| ShareGroupHeartbeatRequest {
         group_id: "share".to_owned(),
         member_id: "member".to_owned(),
         subscribed_topic_names: topics(),
         ..Default::default()
     };
-    world.ask(join, |_, answer| assert_eq!(answer.assignment.unwrap().topic_partitions.len(), 1));
+    world.ask(join, |_, answer| assert_eq!(answer.assignment.map(|own| own.topic_partitions.len()), Some(1)));
     let groups = || vec!["consumer-0".to_owned(), "share".to_owned()];
     let describe = |_| ConsumerGroupDescribeRequest { group_ids: groups(), include_authorized_operations: true };
     world.ask(describe, |_, answer| assert!(answer.groups.iter().map(|group| group.error_code).eq([0, 69])));
