@@ -38,7 +38,7 @@ pub enum ClientError {
     #[error(transparent)]
     Connection(#[from] ConnectionError),
     /// The broker answered with an error.
-    #[error("{api} failed with {code}{}", detail(.message))]
+    #[error("{api} failed with {code}{}{}", detail(.message), missing_acl(api, *.code))]
     Broker {
         /// The API asked.
         api: &'static str,
@@ -154,4 +154,13 @@ impl ClientError {
 /// `: text` when there is one.
 pub(crate) fn detail(message: &Option<String>) -> String {
     message.as_deref().filter(|text| !text.is_empty()).map_or_else(String::new, |text| format!(": {text}"))
+}
+
+/// The ACL that a denied request needs, where the broker's response has no room to say.
+pub(crate) fn missing_acl(api: &str, code: ErrorCode) -> &'static str {
+    match (api, code) {
+        ("Fetch", ErrorCode::TopicAuthorizationFailed) => "; the user needs READ on the topic",
+        ("InitProducerId", ErrorCode::ClusterAuthorizationFailed) => "; the user needs WRITE on the topic",
+        _ => "",
+    }
 }

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use pillion_wire::ErrorCode;
 use tokio::sync::{Notify, watch};
 
 pub(crate) use cluster::{Broker, Cluster, Topic, broker_address};
@@ -105,7 +106,11 @@ impl Metadata {
                 match cluster.topic(name) {
                     Some(topic) if topic.is_usable() => return Ok(topic.clone()),
                     Some(topic) if !topic.error.is_retriable() => {
-                        return Err(ClientError::Broker { api: "Metadata", code: topic.error, message: None });
+                        // The next caller sees an ACL that was granted meanwhile.
+                        self.request();
+                        let is_denied = topic.error == ErrorCode::TopicAuthorizationFailed;
+                        let message = is_denied.then(|| format!("the user needs an ACL on topic {name}"));
+                        return Err(ClientError::Broker { api: "Metadata", code: topic.error, message });
                     }
                     Some(_) | None => {}
                 }
@@ -114,7 +119,9 @@ impl Metadata {
                     Err(ClientError::Closed) => return Err(ClientError::Closed),
                     Err(error) => last = error,
                 }
-                let unknown = cluster.topic(name).is_none_or(|topic| topic.partitions.is_empty());
+                let unknown = cluster.topic(name).is_none_or(|topic| {
+                    topic.partitions.is_empty() && topic.error != ErrorCode::TopicAuthorizationFailed
+                });
                 if unknown && !create && matches!(last, ClientError::UnknownTopic { .. }) {
                     return Err(last.clone());
                 }

@@ -109,7 +109,7 @@ pub enum ProduceError {
         source: Arc<AbortCause>,
     },
     /// No producer id could be had.
-    #[error("the broker did not assign a producer id: {code}")]
+    #[error("the broker did not assign a producer id: {code}{}", crate::error::missing_acl("InitProducerId", *.code))]
     NoProducerId {
         /// Kafka's error.
         code: ErrorCode,

@@ -101,20 +101,26 @@ impl Arguments {
         let url = postgres.url("postgres");
         let served = async {
             let configuration = self.configuration.read(parts, |layers| self.add_to(layers, &url))?;
+            let is_secured = configuration.broker.as_ref().is_some_and(|broker| {
+                let first = broker.listeners.first().and_then(|first| broker.security_protocol(&first.name));
+                first != Some(pillion_broker::SecurityProtocol::Plaintext)
+            });
             let mut sidecar = Sidecar::start(configuration).await?;
             if let Some(traces) = &traces {
                 sidecar.show_traces(traces);
             }
             let table = self.tables.first().and_then(|list| list.split(',').next()).unwrap_or("outbox");
-            let outcome =
-                match sidecar.announce().and_then(|()| print_addresses(&sidecar, &url, table, traces.as_ref())) {
-                    Ok(()) => tokio::select! {
-                        () = stop.cancelled() => Ok(()),
-                        ended = sidecar.ended() => ended,
-                        ended = postgres.ended() => ended,
-                    },
-                    Err(error) => Err(error),
-                };
+            let outcome = match sidecar
+                .announce()
+                .and_then(|()| print_addresses(&sidecar, &url, table, traces.as_ref(), is_secured))
+            {
+                Ok(()) => tokio::select! {
+                    () = stop.cancelled() => Ok(()),
+                    ended = sidecar.ended() => ended,
+                    ended = postgres.ended() => ended,
+                },
+                Err(error) => Err(error),
+            };
             outcome.and(sidecar.stop().await)
         };
         let outcome = served.await;
@@ -137,7 +143,14 @@ impl Default for PostgresFlags {
     }
 }
 
-fn print_addresses(sidecar: &Sidecar, url: &str, table: &str, traces: Option<&TraceStore>) -> Result<()> {
+fn print_addresses(
+    sidecar: &Sidecar,
+    url: &str,
+    table: &str,
+    traces: Option<&TraceStore>,
+    is_secured: bool,
+) -> Result<()> {
+    let settings = if is_secured { ", adding -F and a file with your TLS and SASL settings" } else { "" };
     let address = sidecar.broker_address().context("the broker has no address")?;
     let mut stdout = std::io::stdout().lock();
     writeln!(stdout, "\nPostgreSQL  {url}\nKafka       {address}")?;
@@ -158,7 +171,7 @@ To see your service's traces, start it with:
         "
 Write an event:
   psql '{url}' -c \"INSERT INTO {table} (id, aggregatetype, aggregateid, type, payload) VALUES (gen_random_uuid(), 'order', '42', 'OrderPlaced', '{{}}')\"
-Read it:
+Read it{settings}:
   kcat -b {address} -C -t outbox.event.order
   pillion consume outbox.event.order -b {address} --read-committed --json
 

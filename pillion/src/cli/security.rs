@@ -1,5 +1,6 @@
 //! TLS and SASL settings of a command: Kafka's keys, from a profile, a file, the environment and flags.
 
+use std::io::Write;
 use std::path::PathBuf;
 
 use anyhow::{Result, anyhow, bail};
@@ -8,6 +9,7 @@ use pillion_client::SecurityConfig;
 
 use super::cluster::HEADING;
 use super::profile::store::Profile;
+use super::text::escaped;
 use crate::config::redaction::{self, Secrets};
 use crate::config::{BOOTSTRAP_SERVERS, environment_name, normalized, read_properties};
 
@@ -66,6 +68,11 @@ impl SecurityFlags {
     pub(super) fn file_settings(&self) -> Result<Vec<(String, String)>> {
         let Some(path) = &self.command_config else { return Ok(Vec::new()) };
         let mut properties = read_properties(path).map_err(anyhow::Error::msg)?;
+        for (key, _) in properties.iter().filter(|(key, _)| !SecurityConfig::is_key(key)) {
+            if let Some(known) = SecurityConfig::keys().find(|known| strsim::osa_distance(known, key) == 1) {
+                writeln!(std::io::stderr(), "warning: {} is ignored; did you mean {known}?", escaped(key))?;
+            }
+        }
         properties.retain(|(key, _)| key == BOOTSTRAP_SERVERS || SecurityConfig::is_key(key));
         Ok(properties)
     }

@@ -118,7 +118,11 @@ async fn a_user_may_do_what_was_granted_until_it_is_denied_or_revoked() -> Resul
     fails_with(alice("acl grant alice --produce *")?, "ALTER on the cluster").await?;
     secured.admin("acl grant alice --produce orders.* --dry-run").await?;
     // A user who may write to no topic does not get a producer id.
-    fails_with(alice("produce orders.eu record")?, "CLUSTER_AUTHORIZATION_FAILED").await?;
+    fails_with(alice("produce orders.eu record")?, "CLUSTER_AUTHORIZATION_FAILED; the user needs WRITE").await?;
+    fails_with(alice("consume orders.eu")?, "needs an ACL on topic orders.eu").await?;
+    fails_with(alice("consume orders.eu --group billing")?, "TOPIC_AUTHORIZATION_FAILED").await?;
+    std::fs::write(home.path().join("typo"), "sasl.pasword=x")?;
+    fails_with(alice("consume orders.eu -F typo")?, "did you mean sasl.password?").await?;
 
     secured.admin("acl grant alice --produce orders.* --consume orders.eu --group billing").await?;
     succeeded(alice("produce orders.eu record")?).await?;

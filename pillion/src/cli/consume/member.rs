@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 use pillion_client::{
-    Admin, Client, CommittedOffset, GroupConfig, GroupConsumer, GroupError, GroupProtocol, IsolationLevel, Polled,
-    TopicPartition,
+    Admin, Client, CommittedOffset, ErrorCode, GroupConfig, GroupConsumer, GroupError, GroupProtocol, IsolationLevel,
+    Polled, TopicPartition,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -31,10 +31,15 @@ pub(super) async fn read(
     stop: &CancellationToken,
 ) -> Result<()> {
     let isolation = config.consumer.isolation_level;
-    if exits_at_end {
-        // A member waits for topics that are not there yet, and would never come to their end.
-        for topic in &config.topics {
+    for topic in &config.topics {
+        if exits_at_end {
+            // A member waits for topics that are not there yet, and would never come to their end.
             assigned::ends(&client.admin(), topic, isolation).await?;
+        } else if let Err(error) = client.admin().describe_topics(std::slice::from_ref(topic)).await
+            && error.error_code() == Some(ErrorCode::TopicAuthorizationFailed)
+        {
+            // A classic member would wait for it as for a missing topic.
+            return Err(error.into());
         }
     }
     let mut member = Member {

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use pillion_client::{AdminError, Client, ClientError, ErrorCode, Offset};
+use pillion_client::{AdminError, Client, ClientError, ConnectionError, ErrorCode, Offset};
 
 use crate::cli::cluster::Cluster;
 use crate::cli::text::escaped;
@@ -37,6 +37,11 @@ async fn wait(cluster: &Cluster, topics: &[String], awaited: &mut String) -> Res
         match cluster.try_connect().await {
             Ok(client) => break client,
             Err(error) if error.needs_other_settings() => return Err(cluster.explain(error)),
+            Err(ClientError::NoBootstrapServer {
+                source: Some(cause @ ConnectionError::ClosedEarly { .. }), ..
+            }) => {
+                pause(format!("{broker} ({cause})")).await;
+            }
             Err(_) => pause(broker.clone()).await,
         }
     };
