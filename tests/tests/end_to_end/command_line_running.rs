@@ -69,7 +69,7 @@ async fn kafkas_server_properties_start_a_broker() -> Result<()> {
 
     std::fs::write(&file, format!("{text}ssl.keystore.location=/keys\n"))?;
     let (is_usable, stdout, _) = pillion(&["config", "check", "--config", &file.to_string_lossy()]).await?;
-    ensure!(!is_usable && stdout.contains("plain text"), "{stdout}");
+    ensure!(!is_usable && stdout.contains("no listener uses SSL"), "{stdout}");
     Ok(())
 }
 

@@ -99,7 +99,7 @@ async fn init_keeps_secrets_private_and_overwrites_nothing() -> Result<()> {
             secret_files += 1;
         }
     }
-    assert_eq!(secret_files, 6);
+    assert_eq!(secret_files, 5);
     fails_with(command(&home, "security init d")?, "nothing is overwritten").await?;
     succeeded(command(&home, "security init d --if-not-exists")?).await?;
     std::fs::remove_file(path("ca.pem"))?;
@@ -129,6 +129,8 @@ async fn a_user_may_do_what_was_granted_until_it_is_denied_or_revoked() -> Resul
     assert_eq!(succeeded(alice("consume orders.eu --group billing --from start -n 1")?).await?, "hello\n");
     assert_eq!(secured.json("acl list alice --topic orders.eu").await?.as_array().unwrap().len(), 5);
     let mut kcat = Command::new("kcat");
+    // Cargo's search path has the tests' own librdkafka, which is built without TLS.
+    kcat.env_remove("LD_LIBRARY_PATH");
     kcat.arg("-F").arg(home.path().join(DIRECTORY).join("librdkafka.properties"));
     kcat.args(["-C", "-t", "orders.eu", "-e", "-q"]);
     assert_eq!(succeeded(kcat).await?, "hello\n");

@@ -169,11 +169,22 @@ async fn same(broker: &Broker, expected: &Path) -> Result<()> {
     }
     let offsets = |text: &str| -> Result<Value> { Ok(serde_json::from_str::<Value>(text)?[0]["partitions"].take()) };
     let described = broker.pillion(&["group", "describe", "readers", "--json"], "").await?;
-    ensure!(
-        offsets(&described)? == offsets(&fs::read_to_string(expected.join("readers"))?)?,
-        "the group is another: {described}"
-    );
+    let released = offsets(&fs::read_to_string(expected.join("readers"))?)?;
+    ensure!(includes(&offsets(&described)?, &released), "the group is another: {described}");
     Ok(())
+}
+
+/// Whether two documents are equal, apart from fields that were added since the release.
+fn includes(current: &Value, released: &Value) -> bool {
+    match (current, released) {
+        (Value::Object(current), Value::Object(released)) => {
+            released.iter().all(|(key, value)| current.get(key).is_some_and(|own| includes(own, value)))
+        }
+        (Value::Array(current), Value::Array(released)) => {
+            current.len() == released.len() && current.iter().zip(released).all(|(own, value)| includes(own, value))
+        }
+        _ => current == released,
+    }
 }
 
 /// The open transaction's producer comes back and commits; everything is written on.
