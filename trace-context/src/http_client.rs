@@ -67,6 +67,23 @@ pub async fn post_json(url: &str, body: &str, timeout: Duration, body_bytes_max:
     send(client(None)?.post(url).header(CONTENT_TYPE, JSON).body(body.to_owned()), timeout, body_bytes_max).await
 }
 
+/// As [`post_json`], with further headers. An `https://` URL needs `tls`.
+///
+/// # Errors
+/// The same as [`get`].
+pub async fn post_json_with(
+    url: &str,
+    headers: &[(&str, &str)],
+    body: String,
+    tls: Option<ClientConfig>,
+    timeout: Duration,
+    body_bytes_max: usize,
+) -> io::Result<Response<Bytes>> {
+    let request = client(tls)?.post(url).header(CONTENT_TYPE, JSON).body(body);
+    send(headers.iter().fold(request, |request, (name, value)| request.header(*name, *value)), timeout, body_bytes_max)
+        .await
+}
+
 /// Sends a POST request with a form body and HTTP Basic authentication. An `https://` URL needs `tls`.
 ///
 /// # Errors
