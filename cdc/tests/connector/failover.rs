@@ -1,5 +1,7 @@
 //! A replicating connector through promotions.
 
+use std::time::{Duration, Instant};
+
 use anyhow::Result;
 use pillion_cdc::ConnectorConfig;
 use pillion_cdc::checks::{Check, Verdict};
@@ -9,12 +11,12 @@ use crate::findings::assert_says;
 use crate::recorder::Recorder;
 use crate::{config, id, ids, init, insert, publish_up_to, start, until_true};
 
-const STANDBY: [&str; 1] = ["hot_standby_feedback=on"];
-
 #[tokio::test]
 async fn a_clean_switchover_needs_no_operator() -> Result<()> {
     let (mut primary, recorder) = (Server::start_version(18, &[]).await?, Recorder::default());
-    let standby = primary.standby("standby", &STANDBY).await?;
+    // The worker keeps its copy of the slot until the original has caught up with it. pg_sync_replication_slots() starts
+    // again at each call, from a position that a slot with new rows reaches only by chance.
+    let standby = primary.standby("standby", &["sync_replication_slots=on"]).await?;
     let (old, new) = (primary.connect().await?, standby.connect().await?);
     until_true(&old, "select active from pg_replication_slots where slot_name = 'standby'").await?;
     let hosts = format!("postgresql://postgres@127.0.0.1:{},127.0.0.1:{}/postgres", standby.port(), primary.port());
@@ -23,16 +25,14 @@ async fn a_clean_switchover_needs_no_operator() -> Result<()> {
     running.until_streaming().await;
     assert_says(&config, Check::Settings, Verdict::Warning, "synchronized_standby_slots is empty").await;
     let is_synced = "select from pg_replication_slots where synced and not temporary";
-    let mut last = 0;
+    let (mut last, deadline) = (0, Instant::now() + Duration::from_secs(120));
     while new.query(is_synced, &[]).await?.is_empty() {
         last += 1;
-        assert!(last < 2000, "the slot is not synchronized");
+        assert!(Instant::now() < deadline, "the slot is not synchronized:\n{}", standby.log());
         insert(&old, "outbox", last).await?;
         old.batch_execute("select pg_log_standby_snapshot()").await?;
         recorder.until_id(&id(last)).await;
         standby.catch_up_with(&primary).await?;
-        // It fails while the slot is ahead of the standby.
-        let _ = new.batch_execute("select pg_sync_replication_slots()").await;
     }
     insert(&old, "outbox", last + 1).await?;
     primary.stop().await?;
@@ -47,11 +47,11 @@ async fn a_clean_switchover_needs_no_operator() -> Result<()> {
 async fn progress_has_the_new_timeline_when_a_standby_is_promoted_under_the_stream() -> Result<()> {
     let (mut primary, recorder) = (Server::start_version(18, &[]).await?, Recorder::default());
     init(&config(&primary)).await?;
-    let standby = primary.standby("standby", &STANDBY).await?;
+    let standby = primary.standby("standby", &[]).await?;
     let (old, new) = (primary.connect().await?, standby.connect().await?);
     let mut creating =
         std::pin::pin!(new.batch_execute("select pg_create_logical_replication_slot('pillion', 'pgoutput')"));
-    while tokio::time::timeout(std::time::Duration::from_millis(50), &mut creating).await.is_err() {
+    while tokio::time::timeout(Duration::from_millis(50), &mut creating).await.is_err() {
         old.batch_execute("select pg_log_standby_snapshot(), pg_switch_wal()").await?;
     }
     let running = start(ConnectorConfig { adopt_slot: true, ..config(&standby) }, &recorder);
