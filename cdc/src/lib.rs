@@ -41,4 +41,4 @@ pub use connector::{Connector, ConnectorError, RowPosition};
 pub use postgres::pgoutput;
 pub use postgres::{ControlError, Lsn, ParseLsnError, PostgresUrl, PostgresUrlError, TableName, TableNameError};
 pub use progress::{Divergence, Progress, SourceName, StartError};
-pub use status::{Pause, Snapshot, State, Status};
+pub use status::{Pause, Snapshot, State, Status, TableOperation, TableSnapshot, TableSnapshotState, TableStatus};

@@ -11,6 +11,11 @@ use tokio::sync::watch;
 use crate::postgres::Lsn;
 use crate::progress::Reached;
 
+mod tables;
+
+pub(crate) use tables::TableCounters;
+pub use tables::{TableOperation, TableSnapshot, TableSnapshotState, TableStatus};
+
 /// What the connector is doing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum State {
@@ -114,6 +119,7 @@ struct Shared {
     pause: Mutex<Option<Pause>>,
     is_slot_lost: AtomicBool,
     suspended_since_ms: watch::Sender<Option<i64>>,
+    tables: tables::Tables,
 }
 
 impl Status {

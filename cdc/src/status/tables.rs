@@ -1,0 +1,180 @@
+//! The status of captured tables: their topics, change counts and snapshot progress.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+
+use super::Status;
+use crate::postgres::TableName;
+
+/// The most tables that are listed. Further tables are captured all the same.
+const TABLES_MAX: usize = 10_000;
+
+/// The kind of a change event.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TableOperation {
+    /// An inserted row (`c`).
+    Create,
+    /// An updated row (`u`).
+    Update,
+    /// A deleted row (`d`).
+    Delete,
+    /// A truncation (`t`).
+    Truncate,
+    /// A row read by a snapshot (`r`).
+    Read,
+}
+
+impl TableOperation {
+    /// All operations.
+    pub const ALL: &[TableOperation] = &[Self::Create, Self::Update, Self::Delete, Self::Truncate, Self::Read];
+
+    /// The name in metrics and in the console's API.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Create => "create",
+            Self::Update => "update",
+            Self::Delete => "delete",
+            Self::Truncate => "truncate",
+            Self::Read => "read",
+        }
+    }
+}
+
+/// The state of a table's snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub enum TableSnapshotState {
+    /// No snapshot was taken or requested.
+    #[default]
+    None,
+    /// It waits for the snapshots of other tables.
+    Pending,
+    /// Its rows are being read.
+    Running,
+    /// All of its rows are published.
+    Completed,
+    /// It was cancelled on request.
+    Stopped,
+    /// The table has no key to read it by.
+    Skipped,
+}
+
+impl TableSnapshotState {
+    /// The name in the console's API.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::None => "none",
+            Self::Pending => "pending",
+            Self::Running => "running",
+            Self::Completed => "completed",
+            Self::Stopped => "stopped",
+            Self::Skipped => "skipped",
+        }
+    }
+}
+
+/// The progress of a table's latest snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct TableSnapshot {
+    /// Its state.
+    pub state: TableSnapshotState,
+    /// The rows that it has read.
+    pub rows_read: u64,
+    /// The planner's estimate of the table's rows; `None` if the table was never analyzed.
+    pub rows_estimated: Option<u64>,
+}
+
+/// The status of one captured table.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TableStatus {
+    /// The name that the table is captured under.
+    pub table: TableName,
+    /// The topic of its change events.
+    pub topic: String,
+    /// Its latest snapshot.
+    pub snapshot: TableSnapshot,
+    counts: [u64; TableOperation::ALL.len()],
+}
+
+impl TableStatus {
+    /// The changes of one kind since the process started. Changes that are read again after a failure count again.
+    pub fn count(&self, operation: TableOperation) -> u64 {
+        self.counts[operation as usize]
+    }
+}
+
+/// The counters of one table. The stream keeps them with the table's layout, so counting takes no lookup or lock.
+#[derive(Debug, Default)]
+pub(crate) struct TableCounters {
+    counts: [AtomicU64; TableOperation::ALL.len()],
+    snapshot: Mutex<TableSnapshot>,
+}
+
+impl TableCounters {
+    pub(crate) fn add(&self, operation: TableOperation, changes: u64) {
+        self.counts[operation as usize].fetch_add(changes, Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_snapshot(&self, state: TableSnapshotState, rows_read: u64, rows_estimated: Option<u64>) {
+        *self.snapshot.lock() = TableSnapshot { state, rows_read, rows_estimated };
+    }
+}
+
+/// The captured tables with their topics.
+pub(super) type Tables = Mutex<BTreeMap<TableName, (String, Arc<TableCounters>)>>;
+
+impl Status {
+    /// The captured tables in the order of their names, at most 10,000. It is empty for an outbox connector, and until
+    /// the first session has read the catalog.
+    pub fn tables(&self) -> Vec<TableStatus> {
+        let tables = self.shared.tables.lock();
+        let status = |(table, (topic, counters)): (&TableName, &(String, Arc<TableCounters>))| TableStatus {
+            table: table.clone(),
+            topic: topic.clone(),
+            snapshot: *counters.snapshot.lock(),
+            counts: counters.counts.each_ref().map(|count| count.load(Ordering::Relaxed)),
+        };
+        tables.iter().map(status).collect()
+    }
+
+    /// Lists a table and returns its counters, which outlive sessions.
+    pub(crate) fn table(&self, table: &TableName, topic: &str) -> Arc<TableCounters> {
+        let mut tables = self.shared.tables.lock();
+        if tables.len() >= TABLES_MAX && !tables.contains_key(table) {
+            return Arc::default();
+        }
+        let (listed_topic, counters) = tables.entry(table.clone()).or_default();
+        topic.clone_into(listed_topic);
+        Arc::clone(counters)
+    }
+
+    /// Removes the tables that are no longer captured.
+    pub(crate) fn retain_tables(&self, mut is_captured: impl FnMut(&TableName) -> bool) {
+        self.shared.tables.lock().retain(|table, _| is_captured(table));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counts_outlive_sessions_until_the_table_is_no_longer_captured() {
+        let (status, table) = (Status::default(), "customers".parse().unwrap());
+        status.table(&table, "shop.public.customers").add(TableOperation::Update, 2);
+        let counters = status.table(&table, "shop.public.customers");
+        counters.add(TableOperation::Update, 1);
+        counters.set_snapshot(TableSnapshotState::Running, 5, Some(9));
+        let listed = status.tables().pop().unwrap();
+        let counts: Vec<u64> = TableOperation::ALL.iter().map(|operation| listed.count(*operation)).collect();
+        assert_eq!((counts, listed.snapshot.rows_read), (vec![0, 3, 0, 0, 0], 5));
+        status.retain_tables(|_| false);
+        assert_eq!(status.tables(), []);
+    }
+}
