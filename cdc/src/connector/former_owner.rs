@@ -37,7 +37,9 @@ pub(super) async fn find(
             (ReplicationEvent::KeepAlive { wal_end, .. }, None) => reached = wal_end,
             (ReplicationEvent::Message(Message::Begin { commit_lsn, .. }), _) => transaction = Some(commit_lsn),
             (ReplicationEvent::Message(Message::Commit { end_lsn, .. }), _) => (reached, transaction) = (end_lsn, None),
-            (ReplicationEvent::Message(_), Some(commit_lsn)) if session.row_lsn() == row_lsn => {
+            (ReplicationEvent::Message(_) | ReplicationEvent::Table(_), Some(commit_lsn))
+                if session.row_lsn() == row_lsn =>
+            {
                 return Ok(StreamPlace { commit_lsn, row_lsn });
             }
             _ => {}

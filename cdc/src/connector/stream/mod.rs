@@ -177,6 +177,9 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
                 self.reader.keep_alive(wal_end)?;
                 self.writer.keep_alive(wal_end, is_urgent).await
             }
+            ReplicationEvent::Table(_) => {
+                Err(Ended::Fatal(ConnectorError::Protocol("a table's change in an outbox stream".to_owned())))
+            }
             ReplicationEvent::Snapshot(snapshot) => {
                 self.writer.set_snapshot(snapshot);
                 Ok(())

@@ -22,7 +22,8 @@
 use bytes::{Buf, Bytes};
 use thiserror::Error;
 
-use super::message::{Cell, Column, Message, Operation, Relation};
+use super::change::{Change, Decoded, DescribedRelation, OldRow, ReplicaIdentity, TableMessage};
+use super::message::{Cell, Column, Message, Relation};
 use crate::postgres::lsn::Lsn;
 
 /// Microseconds from the Unix epoch to Postgres' (2000-01-01).
@@ -78,30 +79,32 @@ pub enum DecodeError {
 /// # Errors
 /// [`DecodeError`] when the bytes are not exactly one message of protocol version 1.
 pub fn decode(bytes: Bytes) -> Result<Message, DecodeError> {
-    decode_with(bytes, &|name| std::str::from_utf8(name).ok().map(str::to_owned))
+    decode_with(bytes, &|name| std::str::from_utf8(name).ok().map(str::to_owned)).map(Message::from)
 }
 
 /// Converts the bytes of a name to text.
 type NameDecoder<'a> = &'a dyn Fn(&[u8]) -> Option<String>;
 
-/// [`decode`], for a session whose names are in another encoding than UTF-8.
-pub(crate) fn decode_with(mut bytes: Bytes, names: NameDecoder<'_>) -> Result<Message, DecodeError> {
+/// [`decode`] without dropping anything, for a session whose names may be in another encoding than UTF-8.
+pub(crate) fn decode_with(mut bytes: Bytes, names: NameDecoder<'_>) -> Result<Decoded, DecodeError> {
     if bytes.is_empty() {
         return Err(DecodeError::Empty);
     }
     let tag = bytes.get_u8();
     let mut reader = Reader { bytes, tag: char::from(tag), names };
     let message = match tag {
-        b'B' => reader.begin()?,
-        b'C' => reader.commit()?,
-        b'O' => Message::Origin { commit_lsn: reader.lsn("commit LSN")?, name: reader.text("name")? },
-        b'R' => reader.relation()?,
-        b'Y' => Message::Type { id: reader.id("id")?, schema: reader.text("schema")?, name: reader.text("name")? },
-        b'I' => reader.insert()?,
-        b'U' => reader.update()?,
-        b'D' => reader.delete()?,
-        b'T' => reader.truncate()?,
-        b'M' => reader.emitted()?,
+        b'B' => Decoded::Message(reader.begin()?),
+        b'C' => Decoded::Message(reader.commit()?),
+        b'O' => Decoded::Message(Message::Origin { commit_lsn: reader.lsn("commit LSN")?, name: reader.text("name")? }),
+        b'R' => Decoded::Table(reader.relation()?),
+        b'Y' => Decoded::Message(Message::Type {
+            id: reader.id("id")?,
+            schema: reader.text("schema")?,
+            name: reader.text("name")?,
+        }),
+        b'I' | b'U' | b'D' => Decoded::Table(reader.change()?),
+        b'T' => Decoded::Table(reader.truncate()?),
+        b'M' => Decoded::Message(reader.emitted()?),
         unknown => return Err(DecodeError::UnknownTag(unknown)),
     };
     match reader.bytes.len() {
@@ -134,58 +137,58 @@ impl Reader<'_> {
         })
     }
 
-    fn relation(&mut self) -> Result<Message, DecodeError> {
+    fn relation(&mut self) -> Result<TableMessage, DecodeError> {
         let id = self.id("id")?;
         let mut schema = self.text("schema")?;
         if schema.is_empty() {
             schema.push_str("pg_catalog");
         }
         let name = self.text("name")?;
-        self.byte("replica identity")?;
+        let replica_identity =
+            ReplicaIdentity::from_code(self.byte("replica identity")?).unwrap_or(ReplicaIdentity::Nothing);
         let count = self.count("number of columns")?;
         // Each column takes ten bytes or more, so a larger count is a lie.
         let mut columns = Vec::with_capacity(count.min(self.bytes.len() / 10));
+        let mut key_flags = Vec::with_capacity(columns.capacity());
         for _ in 0..count {
-            self.byte("column flags")?;
+            key_flags.push(self.byte("column flags")? & 1 == 1);
             let name = self.text("column name")?;
             let type_id = self.id("column type")?;
             let type_modifier = self.id("column type modifier")?.cast_signed();
             columns.push(Column { name, type_id, type_modifier });
         }
-        Ok(Message::Relation(Relation { id, schema, name, columns }))
+        let relation = Relation { id, schema, name, columns };
+        Ok(TableMessage::Relation(DescribedRelation { relation, replica_identity, key_flags }))
     }
 
-    fn insert(&mut self) -> Result<Message, DecodeError> {
+    fn change(&mut self) -> Result<TableMessage, DecodeError> {
         let relation_id = self.id("relation")?;
+        let change = match self.tag {
+            'I' => Change::Insert { new: self.new_row()? },
+            'U' if self.bytes.starts_with(b"N") => Change::Update { old: None, new: self.new_row()? },
+            'U' => Change::Update { old: Some(self.old_row()?), new: self.new_row()? },
+            _ => Change::Delete { old: self.old_row()? },
+        };
+        Ok(TableMessage::Change { relation_id, change })
+    }
+
+    fn old_row(&mut self) -> Result<OldRow, DecodeError> {
+        Ok(OldRow { is_key_only: self.marker("row marker", b"KO")? == b'K', cells: self.row()? })
+    }
+
+    fn new_row(&mut self) -> Result<Vec<Cell>, DecodeError> {
         self.marker("row marker", b"N")?;
-        Ok(Message::Insert { relation_id, row: self.row()? })
+        self.row()
     }
 
-    fn update(&mut self) -> Result<Message, DecodeError> {
-        let relation_id = self.id("relation")?;
-        if self.marker("row marker", b"KON")? != b'N' {
-            self.row()?;
-            self.marker("row marker", b"N")?;
-        }
-        self.row()?;
-        Ok(Message::Other { operation: Operation::Update, relation_ids: vec![relation_id] })
-    }
-
-    fn delete(&mut self) -> Result<Message, DecodeError> {
-        let relation_id = self.id("relation")?;
-        self.marker("row marker", b"KO")?;
-        self.row()?;
-        Ok(Message::Other { operation: Operation::Delete, relation_ids: vec![relation_id] })
-    }
-
-    fn truncate(&mut self) -> Result<Message, DecodeError> {
+    fn truncate(&mut self) -> Result<TableMessage, DecodeError> {
         let count = self.length("number of relations")?;
         self.byte("options")?;
         let mut relation_ids = Vec::with_capacity(count.min(self.bytes.len() / 4));
         for _ in 0..count {
             relation_ids.push(self.id("relation")?);
         }
-        Ok(Message::Other { operation: Operation::Truncate, relation_ids })
+        Ok(TableMessage::Truncate { relation_ids })
     }
 
     fn emitted(&mut self) -> Result<Message, DecodeError> {

@@ -5,6 +5,7 @@
 //! panic, never choose an allocation's size, and a message is taken only when all of its bytes are accounted for.
 
 mod budget;
+mod change;
 mod decode;
 mod message;
 
@@ -12,6 +13,7 @@ mod message;
 mod tests;
 
 pub(crate) use budget::RowBudget;
+pub(crate) use change::{Change, Decoded, DescribedRelation, OldRow, ReplicaIdentity, TableMessage};
 pub use decode::{DecodeError, decode};
 pub(crate) use decode::{POSTGRES_EPOCH_MICROS, decode_with};
 pub use message::{Cell, Column, Message, Operation, Relation};

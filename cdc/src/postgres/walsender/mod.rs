@@ -31,7 +31,7 @@ use authentication::Credentials;
 pub(crate) use error::WalsenderError;
 use frames::{Frame, FrameReader, malformed};
 use socket::Socket;
-pub(crate) use stream::{ReplicationEvent, StreamControl, WalStream};
+pub(crate) use stream::{Decoding, ReplicationEvent, StreamControl, WalStream};
 
 /// Text of values as the router expects it, whatever the server's or the role's settings are.
 const SESSION_OPTIONS: &str =
@@ -119,8 +119,7 @@ impl Walsender {
         self.until_ready().await
     }
 
-    /// Takes the slot and streams from `start`, or from where the slot is if that is later. Of a row, `row_bytes_max`
-    /// bytes are read ([`crate::postgres::pgoutput::RowBudget`]).
+    /// Takes the slot and streams from `start`, or from where the slot is if that is later.
     ///
     /// # Errors
     /// [`WalsenderError::SlotBusy`] while another has the slot.
@@ -128,7 +127,7 @@ impl Walsender {
         mut self,
         (slot, publication): (&str, &str),
         start: Lsn,
-        row_bytes_max: usize,
+        decoding: Decoding,
     ) -> Result<WalStream, WalsenderError> {
         // Unquoted names in the list are folded to lower case; these commands know no strings with escapes.
         let (slot, publication) = (identifier(slot), identifier(publication).replace('\'', "''"));
@@ -136,7 +135,7 @@ impl Walsender {
         let command = format!("START_REPLICATION SLOT {slot} LOGICAL {start} ({options})");
         self.send_query(&command).await?;
         match self.frames.next().await? {
-            Frame { tag: frames::COPY_BOTH, .. } => Ok(WalStream::start(self, row_bytes_max)),
+            Frame { tag: frames::COPY_BOTH, .. } => Ok(WalStream::start(self, decoding)),
             other => Err(other.into_error()),
         }
     }

@@ -6,11 +6,11 @@ use std::io;
 
 use tokio::io::{AsyncRead, AsyncReadExt, Take};
 
-use super::WalsenderError;
 use super::frames::{FRAME_BYTES_MAX, malformed};
+use super::{Decoding, WalsenderError};
 use crate::postgres::charset::Charset;
 use crate::postgres::lsn::Lsn;
-use crate::postgres::pgoutput::{self, Cell, Message, Operation, RowBudget};
+use crate::postgres::pgoutput::{self, Cell, Change, Decoded, Message, OldRow, Operation, RowBudget, TableMessage};
 
 /// Bytes of an emitted message in which its prefix is looked for; a longer one is cut, and is nobody's.
 const PREFIX_BYTES_MAX: u64 = 64 * 1024;
@@ -18,14 +18,17 @@ const PREFIX_BYTES_MAX: u64 = 64 * 1024;
 /// Reads `message` to its end.
 pub(super) async fn read(
     message: &mut Take<impl AsyncRead + Unpin>,
-    row_bytes_max: usize,
+    decoding: Decoding,
     charset: &Charset,
-) -> Result<Message, WalsenderError> {
+) -> Result<Decoded, WalsenderError> {
+    let budget = RowBudget::new(decoding.row_bytes_max);
     let read = match message.read_u8().await? {
-        b'I' => insert(message, RowBudget::new(row_bytes_max)).await?,
-        b'M' => emitted(message, RowBudget::new(row_bytes_max), charset).await?,
-        b'U' => Message::Other { operation: Operation::Update, relation_ids: vec![message.read_u32().await?] },
-        b'D' => Message::Other { operation: Operation::Delete, relation_ids: vec![message.read_u32().await?] },
+        b'M' => Decoded::Message(emitted(message, budget, charset).await?),
+        tag @ (b'U' | b'D') if !decoding.keeps_changes => {
+            let operation = if tag == b'U' { Operation::Update } else { Operation::Delete };
+            Decoded::Message(Message::Other { operation, relation_ids: vec![message.read_u32().await?] })
+        }
+        tag @ (b'I' | b'U' | b'D') => Decoded::Table(change(tag, message, budget).await?),
         // No row: a wide table's description, where the limit is very small.
         tag if message.limit() <= FRAME_BYTES_MAX as u64 => {
             let bytes = append(vec![tag], message.limit(), message).await?;
@@ -37,9 +40,29 @@ pub(super) async fn read(
     Ok(read)
 }
 
-async fn insert(message: &mut (impl AsyncRead + Unpin), mut budget: RowBudget) -> Result<Message, WalsenderError> {
+/// Both rows of an update share the budget.
+async fn change(
+    tag: u8,
+    message: &mut (impl AsyncRead + Unpin),
+    mut budget: RowBudget,
+) -> Result<TableMessage, WalsenderError> {
     let relation_id = message.read_u32().await?;
-    let _marker = message.read_u8().await?;
+    let marker = message.read_u8().await?;
+    let cells = row(message, &mut budget).await?;
+    let is_key_only = marker == b'K';
+    let change = match (tag, marker) {
+        (b'I', _) => Change::Insert { new: cells },
+        (b'U', b'N') => Change::Update { old: None, new: cells },
+        (b'U', _) => {
+            let _marker = message.read_u8().await?;
+            Change::Update { old: Some(OldRow { is_key_only, cells }), new: row(message, &mut budget).await? }
+        }
+        _ => Change::Delete { old: OldRow { is_key_only, cells } },
+    };
+    Ok(TableMessage::Change { relation_id, change })
+}
+
+async fn row(message: &mut (impl AsyncRead + Unpin), budget: &mut RowBudget) -> Result<Vec<Cell>, WalsenderError> {
     let mut row = Vec::new();
     for _ in 0..message.read_i16().await? {
         row.push(match message.read_u8().await? {
@@ -57,7 +80,7 @@ async fn insert(message: &mut (impl AsyncRead + Unpin), mut budget: RowBudget) -
             _ => return Err(malformed("a value")),
         });
     }
-    Ok(Message::Insert { relation_id, row })
+    Ok(row)
 }
 
 async fn emitted(

@@ -27,7 +27,7 @@ use super::socket::Socket;
 use super::{TimelineGuard, Walsender, WalsenderError, oversized};
 use crate::postgres::charset::Charset;
 use crate::postgres::lsn::Lsn;
-use crate::postgres::pgoutput::{self, Message};
+use crate::postgres::pgoutput::{self, Decoded, Message, TableMessage};
 
 /// Between two statuses that nobody asked for: well within a `wal_sender_timeout` of one second.
 const STATUS_INTERVAL: Duration = Duration::from_millis(400);
@@ -42,6 +42,8 @@ const KEEPALIVE_BYTES: usize = 18;
 pub(crate) enum ReplicationEvent {
     /// A message of the output plugin.
     Message(Message),
+    /// A table's description or change, in a stream that keeps changes ([`Decoding::keeps_changes`]).
+    Table(TableMessage),
     /// Everything committed before `wal_end` has been sent.
     KeepAlive {
         /// How far the server has read its log for us.
@@ -51,6 +53,15 @@ pub(crate) enum ReplicationEvent {
     },
     /// From here on the progress record carries this ([`Progress::snapshot`](crate::progress::Progress::snapshot)).
     Snapshot(Option<String>),
+}
+
+/// The parts of the messages that a stream keeps.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Decoding {
+    /// The bytes that are kept of a change ([`pgoutput::RowBudget`]).
+    pub(crate) row_bytes_max: usize,
+    /// Whether messages about tables arrive in full, as [`ReplicationEvent::Table`].
+    pub(crate) keeps_changes: bool,
 }
 
 /// An event and where it stands in the server's log; 0 for the description of a table or type.
@@ -101,11 +112,11 @@ impl StreamControl {
 }
 
 impl WalStream {
-    pub(super) fn start(Walsender { frames, writer, charset, guard }: Walsender, row_bytes_max: usize) -> WalStream {
+    pub(super) fn start(Walsender { frames, writer, charset, guard }: Walsender, decoding: Decoding) -> WalStream {
         let (sender, batches) = mpsc::channel(1);
         let status = Arc::new(Status::default());
         let mut tasks = JoinSet::new();
-        let reading = Reader { frames, row_bytes_max, charset, guard, status: Arc::clone(&status) }.run(sender);
+        let reading = Reader { frames, decoding, charset, guard, status: Arc::clone(&status) }.run(sender);
         tasks.spawn(status.disconnect.clone().run_until_cancelled_owned(reading));
         let reporting = report(writer, Arc::clone(&status));
         // Of a connection that takes nothing the reader hears too, and perhaps why.
@@ -152,7 +163,7 @@ impl WalStream {
 
 struct Reader {
     frames: FrameReader,
-    row_bytes_max: usize,
+    decoding: Decoding,
     charset: Arc<Charset>,
     guard: Option<Box<TimelineGuard>>,
     status: Arc<Status>,
@@ -182,7 +193,7 @@ impl Reader {
     /// Waits for one event, and takes those along that came with it.
     async fn read(&mut self, batch: &mut Vec<Placed>) -> Result<(), WalsenderError> {
         loop {
-            match self.frames.buffered(DATA_HEADER_BYTES + self.row_bytes_max)? {
+            match self.frames.buffered(DATA_HEADER_BYTES + self.decoding.row_bytes_max)? {
                 Buffered::Frame(Frame { tag: COPY_DATA, body }) => batch.push(self.event(body)?),
                 Buffered::Frame(other) => return Err(other.into_error()),
                 _ if !batch.is_empty() => return Ok(()),
@@ -190,7 +201,7 @@ impl Reader {
                 Buffered::Oversized(length) => {
                     let (mut body, mut header) = (self.frames.body(length), [0; DATA_HEADER_BYTES]);
                     body.read_exact(&mut header).await?;
-                    let message = oversized::read(&mut body, self.row_bytes_max, &self.charset).await?;
+                    let message = oversized::read(&mut body, self.decoding, &self.charset).await?;
                     drop(body);
                     batch.push((position(&header), self.converted(message)));
                 }
@@ -198,7 +209,18 @@ impl Reader {
         }
     }
 
-    fn converted(&self, mut message: Message) -> ReplicationEvent {
+    fn converted(&self, decoded: Decoded) -> ReplicationEvent {
+        let mut message = match decoded {
+            Decoded::Table(mut message) if self.decoding.keeps_changes => {
+                if let TableMessage::Change { change, .. } = &mut message
+                    && !self.charset.is_utf8()
+                {
+                    change.rows_mut().for_each(|row| self.charset.convert_row(row));
+                }
+                return ReplicationEvent::Table(message);
+            }
+            decoded => Message::from(decoded),
+        };
         match &mut message {
             _ if self.charset.is_utf8() => {}
             Message::Insert { row, .. } => self.charset.convert_row(row),

@@ -13,6 +13,7 @@ use crate::postgres::tls::ChannelBinding::{self, Disable, Prefer, Require};
 const PLUS: &[u8] = b"SCRAM-SHA-256-PLUS\0SCRAM-SHA-256\0\0";
 const PLAIN: &[u8] = b"SCRAM-SHA-256\0\0";
 const ROW_BYTES_MAX: usize = 1024;
+const INSERTS: Decoding = Decoding { row_bytes_max: ROW_BYTES_MAX, keeps_changes: false };
 
 fn frame(tag: u8, body: &[u8]) -> Vec<u8> {
     [&[tag], &(body.len() as u32 + 4).to_be_bytes()[..], body].concat()
@@ -97,7 +98,7 @@ fn insert(lengths: &[usize]) -> (Vec<u8>, ReplicationEvent) {
 async fn events(bytes: Vec<u8>, piece: usize) -> Vec<ReplicationEvent> {
     let (ours, mut server) = duplex(piece);
     tokio::spawn(async move { server.write_all(&bytes).await });
-    let mut stream = WalStream::start(Walsender::over(Box::new(ours)), ROW_BYTES_MAX);
+    let mut stream = WalStream::start(Walsender::over(Box::new(ours)), INSERTS);
     let mut events = Vec::new();
     while let Ok((_, event)) = stream.next().await {
         events.push(event);
@@ -133,7 +134,7 @@ async fn a_damaged_message_leaves_those_before_it_alone() {
 #[tokio::test(start_paused = true)]
 async fn while_nothing_is_taken_little_is_read_and_status_goes_on_to_the_last() {
     let (ours, mut server) = duplex(1 << 16);
-    let stream = WalStream::start(Walsender::over(Box::new(ours)), ROW_BYTES_MAX);
+    let stream = WalStream::start(Walsender::over(Box::new(ours)), INSERTS);
     let (row, mut sent) = (insert(&[1000]).0, 0);
     while tokio::time::timeout(Duration::from_secs(10), server.write_all(&row)).await.is_ok() {
         sent += row.len();

@@ -72,7 +72,8 @@ async fn waiting_for_a_slot_ends_when_its_holder_leaves() {
     until_slot_is_free(&control, "pillion").await.unwrap();
     apply_with(&control, &source(), &Setup::default()).await.unwrap();
     let holder = Walsender::connect(&url, "pillion").await.unwrap();
-    let holder = holder.stream(("pillion", &source().publication), Lsn::ZERO, 1024).await.unwrap();
+    let decoding = crate::postgres::walsender::Decoding { row_bytes_max: 1024, keeps_changes: false };
+    let holder = holder.stream(("pillion", &source().publication), Lsn::ZERO, decoding).await.unwrap();
     assert!(slot_state(&control, "pillion").await.unwrap().unwrap().active_pid.is_some());
 
     let waiting = tokio::spawn(async move { until_slot_is_free(&control, "pillion").await });

@@ -11,7 +11,7 @@ use super::{ReplicationError, ReplicationSource, Resume, of_control};
 use crate::catalog::Tracker;
 use crate::config::ConnectorConfig;
 use crate::postgres::server::{identify, in_time};
-use crate::postgres::walsender::{WalStream, Walsender};
+use crate::postgres::walsender::{Decoding, WalStream, Walsender};
 use crate::postgres::{Charset, Control, ControlError, Lsn, ServerIdentity, SlotPosition};
 use crate::preflight::{self, Check, CheckFailure};
 use crate::setup;
@@ -138,7 +138,8 @@ impl PostgresSource {
         }
         in_time(walsender.use_charset(charset)).await?;
         let position = resume.map_or(Lsn::ZERO, |resume| resume.position(&identity));
-        let stream = in_time(walsender.stream((slot, publication), position, *row_bytes_max)).await?;
+        let decoding = Decoding { row_bytes_max: *row_bytes_max, keeps_changes: false };
+        let stream = in_time(walsender.stream((slot, publication), position, decoding)).await?;
         Ok(Started { identity, stream, walsender_pid, has_message_lock: is_true(2) })
     }
 
