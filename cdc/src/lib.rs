@@ -18,6 +18,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod admin;
+mod capture;
 mod catalog;
 pub mod checks;
 mod config;

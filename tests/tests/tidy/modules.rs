@@ -55,6 +55,7 @@ const ORDERS: &[Order] = &[
             "publish",
             "config",
             "status",
+            "capture",
             "router",
             "progress",
             "catalog",
