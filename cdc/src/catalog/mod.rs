@@ -4,10 +4,13 @@
 //! which rows and columns belong to the outbox. It is read from the catalogs directly: `pg_publication_tables` and
 //! `pg_partition_tree` lock every table that they list, so a lock on an unrelated table would block them.
 
+mod captured;
 mod columns;
+mod details;
 mod membership;
 mod publication;
 mod selector;
+mod type_catalog;
 
 use tokio_postgres::Row;
 
@@ -15,10 +18,13 @@ use crate::postgres::pgoutput::Relation;
 use crate::postgres::quoting::array;
 use crate::postgres::{Client, ControlError, TableName};
 
+pub(crate) use captured::{CapturedTable, CapturedTables, Lookup, RelationQuery};
 pub(crate) use columns::{Attribute, builtin_type_id};
+pub(crate) use details::{ColumnDetails, Identity, TableDetails, UniqueIndex};
 pub(crate) use membership::{Candidate, Membership, Tracker};
 pub(crate) use publication::{Publication, Published};
 pub(crate) use selector::{Selector, compile_pattern};
+pub(crate) use type_catalog::{TypeCatalog, TypeDetails, TypeKind};
 
 /// Where the connector's rows come from.
 #[derive(Debug, Clone, PartialEq, Eq)]

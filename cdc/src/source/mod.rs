@@ -18,8 +18,9 @@ use std::future::Future;
 use futures_util::FutureExt;
 use pillion_trace_context::causes;
 use thiserror::Error;
+use tokio::sync::watch;
 
-use crate::catalog::{Candidate, Membership};
+use crate::catalog::{Candidate, CapturedTables, Lookup, Membership, RelationQuery};
 use crate::postgres::pgoutput::DecodeError;
 use crate::postgres::walsender::WalsenderError;
 use crate::postgres::{ControlError, Lsn, ServerIdentity};
@@ -89,6 +90,20 @@ pub(crate) trait ReplicationSession: Send {
     /// # Errors
     /// The session is over.
     fn classify(&mut self, candidate: Candidate) -> impl Future<Output = Result<Membership, ReplicationError>> + Send;
+
+    /// With `capture=tables`: whether a relation that the session has described is captured. It is asked at the first
+    /// change after each description.
+    ///
+    /// # Errors
+    /// The session is over.
+    fn look_up(&mut self, _relation: RelationQuery) -> impl Future<Output = Result<Lookup, ReplicationError>> + Send {
+        async { Ok(Lookup::NotCaptured) }
+    }
+
+    /// With `capture=tables`: the captured tables, which are kept up to date while the session is open.
+    fn captured_tables(&self) -> watch::Receiver<CapturedTables> {
+        watch::channel(CapturedTables::default()).1
+    }
 
     /// The slot of another connector that publishes this database's emitted messages of the same prefix, if any does.
     ///
