@@ -3,4 +3,5 @@
 pub(crate) mod json;
 pub(crate) mod mapping;
 pub(crate) mod schema;
+pub(crate) mod snapshot;
 pub(crate) mod value;

@@ -1,0 +1,5 @@
+//! Snapshots of captured tables.
+
+mod options;
+
+pub(crate) use options::SnapshotOptions;
