@@ -30,9 +30,9 @@ def binaries():
 
 
 class Postgres:
-    """A server with its data under `folder`."""
+    """A server with its data under `folder`. Each of `settings` has the form `name=value`."""
 
-    def __init__(self, folder):
+    def __init__(self, folder, settings=()):
         self.binaries, self.folder = binaries(), folder
         # Postgres does not run as root.
         self.user = None
@@ -47,6 +47,7 @@ class Postgres:
         (self.port,) = free_ports(1)
         command = [f"{self.binaries}/postgres", "-D", data, "-p", str(self.port), "-h", "127.0.0.1",
                    "-c", "unix_socket_directories=", "-c", "wal_level=logical"]
+        command += [f"--{setting}" for setting in settings]
         self.program = Program("postgres", command, f"{folder}/postgres.log", user=self.user)
         self.url = f"postgresql://postgres@127.0.0.1:{self.port}/postgres"
         wait_for("postgres to answer", self.answers, 60)

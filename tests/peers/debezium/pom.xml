@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Debezium's embedded engine and PostgreSQL connector, for OutboxEngine.java. -->
+<!-- Debezium's embedded engine and PostgreSQL connector, for Runner.java. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0">
   <modelVersion>4.0.0</modelVersion>
   <groupId>pillion.peers</groupId>
