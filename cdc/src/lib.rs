@@ -33,6 +33,7 @@ mod setup;
 mod source;
 mod status;
 
+pub use capture::CaptureOptions;
 pub use config::{
     ConfigError, ConnectorConfig, Delivery, KafkaOptions, OnError, OnFailure, OnPartitionsChanged, SnapshotMode,
     SourceMode, SourceOptions, TopicCreation, TopicCreationError, TopicSettings,

@@ -2,6 +2,13 @@
 
 pub(crate) mod json;
 pub(crate) mod mapping;
+mod masks;
+mod metadata;
+mod names;
+mod options;
+mod patterns;
 pub(crate) mod schema;
 pub(crate) mod snapshot;
 pub(crate) mod value;
+
+pub use options::CaptureOptions;
