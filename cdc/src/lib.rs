@@ -28,6 +28,7 @@ mod postgres;
 mod preflight;
 mod progress;
 pub mod publish;
+mod registry;
 pub mod router;
 mod setup;
 mod source;

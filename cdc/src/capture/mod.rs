@@ -1,5 +1,6 @@
 //! Table capture: a change of an ordinary table becomes records in Debezium's format. Nothing here does I/O.
 
+pub(crate) mod avro;
 pub(crate) mod json;
 pub(crate) mod mapping;
 mod masks;

@@ -53,6 +53,7 @@ const ORDERS: &[Order] = &[
             "setup",
             "preflight",
             "publish",
+            "registry",
             "config",
             "status",
             "capture",

@@ -1,0 +1,1 @@
+//! Avro schemas and data, checked against Confluent's converter and the Avro library's reader.

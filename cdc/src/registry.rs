@@ -1,0 +1,177 @@
+//! A client of Confluent's Schema Registry API, which gives an Avro schema the id that its records carry.
+
+use std::collections::HashMap;
+use std::path::Path;
+use std::time::Duration;
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use pillion_trace_context::http_client;
+use ring::digest::{SHA256, digest};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use rustls::{ClientConfig, RootCertStore};
+use serde::Deserialize;
+use thiserror::Error;
+
+use crate::capture::avro::{RegistryOptions, RegistryServer};
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// A response may repeat the schema, and a table can have 1,600 columns.
+const RESPONSE_BYTES_MAX: usize = 2 << 20;
+const REASON_CHARS_MAX: usize = 500;
+const CACHED_IDS_MAX: usize = 4096;
+const SUBJECT_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'-').remove(b'_');
+
+/// Why a schema has no id. No message contains credentials.
+#[derive(Debug, Error)]
+pub(crate) enum RegistryError {
+    #[error("the schema registry at {url} is unavailable: {reason}")]
+    Unavailable { url: String, reason: String },
+    #[error(
+        "the schema registry refused the table's new schema as incompatible with subject {subject}: {reason}. Relax the subject's compatibility level (PUT {url}/config/{subject} with {{\"compatibility\":\"NONE\"}}), then start the connector again"
+    )]
+    Incompatible { url: String, subject: String, reason: String },
+    #[error(
+        "the schema registry at {url} denied access to subject {subject} (HTTP {status}). Check basic.auth.user.info and that user's permissions"
+    )]
+    Denied { url: String, subject: String, status: u16 },
+    #[error(
+        "subject {subject} does not contain the table's schema, and auto.register.schemas is false. Set it to true, or register this schema: {schema}"
+    )]
+    NotRegistered { subject: String, schema: String },
+    #[error(
+        "the schema registry at {url} returned no id for subject {subject}: {reason}. Check that schema.registry.url is the base URL of a Confluent-compatible API, and that the subject is writable"
+    )]
+    Refused { url: String, subject: String, reason: String },
+    #[error(
+        "the schema registry's CA certificates cannot be loaded: {0}. Set schema.registry.ssl.ca.location to a readable PEM file"
+    )]
+    Certificates(String),
+}
+
+impl RegistryError {
+    /// Whether the same call may succeed later. Every other error needs an operator.
+    pub(crate) fn is_retryable(&self) -> bool {
+        matches!(self, RegistryError::Unavailable { .. })
+    }
+}
+
+/// The members of the API's success and error responses that the client reads.
+#[derive(Default, Deserialize)]
+struct Response {
+    id: Option<u32>,
+    error_code: Option<u32>,
+    message: Option<String>,
+}
+
+/// A registry's servers, and the ids that they have returned.
+pub(crate) struct Registry {
+    /// The server that last responded is first.
+    servers: Vec<RegistryServer>,
+    tls: Option<ClientConfig>,
+    auto_register: bool,
+    /// By subject and the schema's digest. PostgreSQL describes a table again after every ANALYZE.
+    ids: HashMap<(String, Vec<u8>), u32>,
+}
+
+impl Registry {
+    /// Creates a client without connecting. It reads the CA certificates if a server uses HTTPS.
+    pub(crate) fn new(options: &RegistryOptions) -> Result<Registry, RegistryError> {
+        let servers = options.servers();
+        let uses_tls = servers.iter().any(|server| server.url.starts_with("https:"));
+        let tls = uses_tls.then(|| tls_config(options.ca_file.as_deref())).transpose();
+        let tls = tls.map_err(RegistryError::Certificates)?;
+        Ok(Registry { servers, tls, auto_register: options.auto_register, ids: HashMap::new() })
+    }
+
+    /// Returns the id of `schema` under `subject`, and registers it if it is new. Each server is tried once, for up to
+    /// ten seconds. The call is idempotent, so it may be cancelled and repeated.
+    pub(crate) async fn register(&mut self, subject: &str, schema: &str) -> Result<u32, RegistryError> {
+        let key = (subject.to_owned(), digest(&SHA256, schema.as_bytes()).as_ref().to_vec());
+        if let Some(id) = self.ids.get(&key) {
+            return Ok(*id);
+        }
+        let mut outcome = Err(RegistryError::Refused {
+            url: "(none)".to_owned(),
+            subject: subject.to_owned(),
+            reason: "no server is configured".to_owned(),
+        });
+        for _ in 0..self.servers.len() {
+            outcome = self.request(&self.servers[0], subject, schema).await;
+            if !outcome.as_ref().is_err_and(RegistryError::is_retryable) {
+                break;
+            }
+            self.servers.rotate_left(1);
+        }
+        let id = outcome?;
+        if self.ids.len() >= CACHED_IDS_MAX {
+            self.ids.clear();
+        }
+        self.ids.insert(key, id);
+        Ok(id)
+    }
+
+    async fn request(&self, server: &RegistryServer, subject: &str, schema: &str) -> Result<u32, RegistryError> {
+        let action = if self.auto_register { "/versions" } else { "" };
+        let target = format!("{}/subjects/{}{action}", server.url, utf8_percent_encode(subject, SUBJECT_ESCAPES));
+        let mut headers = vec![("accept", "application/vnd.schemaregistry.v1+json, application/json")];
+        headers.extend(server.credentials.iter().map(|credentials| ("authorization", credentials.header())));
+        let body = serde_json::json!({ "schema": schema }).to_string();
+        let tls = self.tls.clone();
+        let sent = http_client::post_json_with(&target, &headers, body, tls, REQUEST_TIMEOUT, RESPONSE_BYTES_MAX).await;
+
+        let (url, subject) = (server.url.clone(), subject.to_owned());
+        let response = match sent {
+            Ok(response) => response,
+            Err(error) => {
+                let mut reason = error.to_string();
+                if reason.contains("UnknownIssuer") {
+                    reason.push_str(". Set schema.registry.ssl.ca.location to the certificate of its CA");
+                }
+                return Err(RegistryError::Unavailable { url, reason });
+            }
+        };
+        let status = response.status().as_u16();
+        let body: Response = serde_json::from_slice(response.body()).unwrap_or_default();
+        let reason = describe(status, body.message.as_deref());
+        match (status, body.id, body.error_code) {
+            (200..=299, Some(id), _) => Ok(id),
+            (408 | 429 | 500.., ..) => Err(RegistryError::Unavailable { url, reason }),
+            (401 | 403, ..) => Err(RegistryError::Denied { url, subject, status }),
+            (409, ..) => Err(RegistryError::Incompatible { url, subject, reason }),
+            // The subject or the schema is unknown. Any other 404 means that the URL is wrong.
+            (404, _, Some(40401 | 40403)) if !self.auto_register => {
+                Err(RegistryError::NotRegistered { subject, schema: schema.to_owned() })
+            }
+            _ => Err(RegistryError::Refused { url, subject, reason }),
+        }
+    }
+}
+
+/// The status and the beginning of the registry's message, on one line.
+fn describe(status: u16, message: Option<&str>) -> String {
+    let Some(message) = message else { return format!("HTTP {status}") };
+    let printable = message.chars().map(|character| if character.is_control() { ' ' } else { character });
+    format!("{} (HTTP {status})", printable.take(REASON_CHARS_MAX).collect::<String>())
+}
+
+fn tls_config(ca_file: Option<&Path>) -> Result<ClientConfig, String> {
+    let mut roots = RootCertStore::empty();
+    match ca_file {
+        // A PEM error may quote the file, which may contain a private key.
+        Some(path) if path.is_file() => {
+            let certificates = CertificateDer::pem_file_iter(path);
+            let certificates = certificates.map_err(|error| format!("{}: {error}", path.display()))?;
+            roots.add_parsable_certificates(certificates.map_while(Result::ok));
+        }
+        Some(path) => return Err(format!("{} is not a file", path.display())),
+        None => roots = http_client::system_roots(),
+    }
+    if roots.is_empty() {
+        let source = ca_file.map_or_else(|| "this system".to_owned(), |path| path.display().to_string());
+        return Err(format!("{source} has none"));
+    }
+    let versions = ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
+        .with_safe_default_protocol_versions();
+    Ok(versions.map_err(|error| error.to_string())?.with_root_certificates(roots).with_no_client_auth())
+}
