@@ -110,6 +110,13 @@ impl Node {
     }
 }
 
+/// The `schema` member of a record.
+pub(crate) fn schema_text(schema: &Schema, decimals: DecimalFormat) -> Vec<u8> {
+    let mut text = Vec::new();
+    write_schema(schema, None, decimals, &mut text);
+    text
+}
+
 /// Writes `schema`, with its name in the enclosing struct if it is a `field`.
 fn write_schema(schema: &Schema, field: Option<&str>, decimals: DecimalFormat, out: &mut Vec<u8>) {
     let member = |name: &str, out: &mut Vec<u8>| {
@@ -180,7 +187,7 @@ fn type_name(kind: &Kind) -> &'static str {
     }
 }
 
-fn write_list<T>(
+pub(super) fn write_list<T>(
     [open, close]: [u8; 2],
     items: impl IntoIterator<Item = T>,
     out: &mut Vec<u8>,
@@ -202,8 +209,18 @@ fn write_label(name: &str, out: &mut Vec<u8>) {
 }
 
 /// Appends `text` in quotes. Jackson escapes characters beyond U+FFFF as surrogate pairs, with upper-case digits.
-pub(crate) fn write_string(mut text: &str, out: &mut Vec<u8>) {
-    let needs_escape = |byte: u8| !(0x20..0xF0).contains(&byte) | (byte == b'"') | (byte == b'\\');
+pub(crate) fn write_string(text: &str, out: &mut Vec<u8>) {
+    write_escaped::<0xF0>(text, out);
+}
+
+/// Appends `text` in quotes as Jackson writes it to a Java string, where characters beyond U+FFFF are not escaped.
+pub(super) fn write_nested_string(text: &str, out: &mut Vec<u8>) {
+    write_escaped::<0xFF>(text, out);
+}
+
+/// Besides JSON's own escapes, this escapes the characters whose first byte is at least `LIMIT`.
+fn write_escaped<const LIMIT: u8>(mut text: &str, out: &mut Vec<u8>) {
+    let needs_escape = |byte: u8| !(0x20..LIMIT).contains(&byte) | (byte == b'"') | (byte == b'\\');
     out.reserve(text.len() + 2);
     out.push(b'"');
     // Most text needs no escapes, and a check without an early exit is vectorised.

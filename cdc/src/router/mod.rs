@@ -24,9 +24,9 @@ mod layout;
 mod options;
 mod placement;
 mod record;
-mod timestamp;
+pub(crate) mod timestamp;
 mod topic;
-mod value;
+pub(crate) mod value;
 
 #[cfg(test)]
 mod tests;

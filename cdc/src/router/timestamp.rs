@@ -28,7 +28,7 @@ pub(super) fn unix_days(text: &str) -> Option<i64> {
 }
 
 /// Microseconds since midnight of `03:04:05.678901`.
-pub(super) fn micros_of_day(text: &str) -> Option<i64> {
+pub(crate) fn micros_of_day(text: &str) -> Option<i64> {
     let (clock, fraction) = match text.split_once('.') {
         Some((clock, fraction)) => (clock, fraction_micros(fraction)?),
         None => (text, 0),
@@ -58,13 +58,13 @@ fn clock_seconds(text: &str) -> Option<i64> {
     (hour <= 24 && minute <= 59 && second <= 60).then_some(hour * 3600 + minute * 60 + second)
 }
 
-fn fraction_micros(text: &str) -> Option<i64> {
+pub(crate) fn fraction_micros(text: &str) -> Option<i64> {
     let scale = 10_i64.pow(6_u32.checked_sub(u32::try_from(text.len()).ok()?)?);
     Some(digits(text, 1..=6)? * scale)
 }
 
 /// `+HH`, `-HH:MM` or `+HH:MM:SS`.
-fn offset_seconds(text: &str) -> Option<i64> {
+pub(crate) fn offset_seconds(text: &str) -> Option<i64> {
     let sign = if text.starts_with('-') { -1 } else { 1 };
     let mut seconds = 0;
     let mut unit = 3600;
@@ -77,7 +77,7 @@ fn offset_seconds(text: &str) -> Option<i64> {
 
 /// Days from 1970-01-01 in the proleptic Gregorian calendar; March is the year's first month, so that the leap day
 /// is its last.
-fn days_since_epoch(year: i64, month: i64, day: i64) -> i64 {
+pub(crate) fn days_since_epoch(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
     let era = year.div_euclid(400);
     let year_of_era = year.rem_euclid(400);
@@ -86,7 +86,7 @@ fn days_since_epoch(year: i64, month: i64, day: i64) -> i64 {
 }
 
 /// The inverse of [`days_since_epoch`].
-fn date_of(days: i64) -> (i64, i64, i64) {
+pub(crate) fn date_of(days: i64) -> (i64, i64, i64) {
     let days = days + 719_468;
     let era = days.div_euclid(146_097);
     let day_of_era = days.rem_euclid(146_097);

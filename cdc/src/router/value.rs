@@ -147,7 +147,7 @@ impl Value<'_> {
     }
 }
 
-fn bytea(text: &[u8]) -> Option<Bytes> {
+pub(crate) fn bytea(text: &[u8]) -> Option<Bytes> {
     let digits = text.strip_prefix(b"\\x")?;
     if digits.len() % 2 == 1 {
         return None;
