@@ -42,7 +42,8 @@ import org.apache.kafka.connect.storage.StringConverter;
  * batch. {@code --sink kafka}, the default, uses the engine's own formats. {@code --sink connect} writes the bytes that
  * a Kafka Connect worker would. {@code --sink file} writes those bytes to {@code --output} instead, as lines of JSON
  * with Base64 strings. For both, {@code --key-converter} and {@code --value-converter} choose {@code string},
- * {@code json} or {@code avro}. The default is {@code string} with the router, and {@code json} with schemas without it.
+ * {@code json} or {@code avro} ({@link AvroConverter}). The default is {@code string} with the router, and otherwise
+ * {@code json} with schemas.
  *
  * <p>{@code --set} passes any engine, connector, transform, {@code key.converter.*} or {@code value.converter.*} property,
  * and with the prefix {@code producer.} a producer property. All others keep their defaults. {@code --and} begins the
@@ -208,6 +209,7 @@ public final class Runner {
         Converter converter = switch (options.getOrDefault("--" + part + "-converter", isRouted ? "string" : "json")) {
             case "string" -> new StringConverter();
             case "json" -> new JsonConverter();
+            case "avro" -> new AvroConverter();
             default -> throw new IllegalArgumentException("--" + part + "-converter must be string, json or avro");
         };
         var config = new HashMap<String, Object>(Map.of("schemas.enable", String.valueOf(!isRouted)));
