@@ -25,6 +25,8 @@ const SUBJECT_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'.').remove(b'-').r
 /// Why a schema has no id. No message contains credentials.
 #[derive(Debug, Error)]
 pub(crate) enum RegistryError {
+    #[error("the Avro format needs a schema registry. Set schema.registry.url")]
+    NoServer,
     #[error("the schema registry at {url} is unavailable: {reason}")]
     Unavailable { url: String, reason: String },
     #[error(
@@ -91,19 +93,7 @@ impl Registry {
         if let Some(id) = self.ids.get(&key) {
             return Ok(*id);
         }
-        let mut outcome = Err(RegistryError::Refused {
-            url: "(none)".to_owned(),
-            subject: subject.to_owned(),
-            reason: "no server is configured".to_owned(),
-        });
-        for _ in 0..self.servers.len() {
-            outcome = self.request(&self.servers[0], subject, schema).await;
-            if !outcome.as_ref().is_err_and(RegistryError::is_retryable) {
-                break;
-            }
-            self.servers.rotate_left(1);
-        }
-        let id = outcome?;
+        let id = self.ask_any_server(subject, schema, self.auto_register).await?;
         if self.ids.len() >= CACHED_IDS_MAX {
             self.ids.clear();
         }
@@ -111,8 +101,29 @@ impl Registry {
         Ok(id)
     }
 
-    async fn request(&self, server: &RegistryServer, subject: &str, schema: &str) -> Result<u32, RegistryError> {
-        let action = if self.auto_register { "/versions" } else { "" };
+    /// Checks that a server responds and lets this user read `subject`, which need not exist. It registers nothing.
+    pub(crate) async fn check(&mut self, subject: &str) -> Result<(), RegistryError> {
+        match self.ask_any_server(subject, r#""string""#, false).await {
+            Ok(_) | Err(RegistryError::NotRegistered { .. }) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn ask_any_server(&mut self, subject: &str, schema: &str, registers: bool) -> Result<u32, RegistryError> {
+        let mut outcome = Err(RegistryError::NoServer);
+        for _ in 0..self.servers.len() {
+            outcome = self.ask_first_server(subject, schema, registers).await;
+            if !outcome.as_ref().is_err_and(RegistryError::is_retryable) {
+                break;
+            }
+            self.servers.rotate_left(1);
+        }
+        outcome
+    }
+
+    async fn ask_first_server(&self, subject: &str, schema: &str, registers: bool) -> Result<u32, RegistryError> {
+        let server = &self.servers[0];
+        let action = if registers { "/versions" } else { "" };
         let target = format!("{}/subjects/{}{action}", server.url, utf8_percent_encode(subject, SUBJECT_ESCAPES));
         let mut headers = vec![("accept", "application/vnd.schemaregistry.v1+json, application/json")];
         headers.extend(server.credentials.iter().map(|credentials| ("authorization", credentials.header())));
@@ -140,7 +151,7 @@ impl Registry {
             (401 | 403, ..) => Err(RegistryError::Denied { url, subject, status }),
             (409, ..) => Err(RegistryError::Incompatible { url, subject, reason }),
             // The subject or the schema is unknown. Any other 404 means that the URL is wrong.
-            (404, _, Some(40401 | 40403)) if !self.auto_register => {
+            (404, _, Some(40401 | 40403)) if !registers => {
                 Err(RegistryError::NotRegistered { subject, schema: schema.to_owned() })
             }
             _ => Err(RegistryError::Refused { url, subject, reason }),
