@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+use super::avro::RegistryOptions;
 use super::mapping::TypeOptions;
 use super::masks::{self, Masks};
 use super::metadata::Metadata;
@@ -48,6 +49,7 @@ pub struct CaptureOptions {
     pub(crate) heartbeat_query: Option<String>,
     pub(crate) types: TypeOptions,
     pub(crate) snapshot: SnapshotOptions,
+    pub(crate) registry: RegistryOptions,
 }
 
 #[derive(Debug, Clone)]
@@ -141,6 +143,7 @@ impl Default for CaptureOptions {
             heartbeat_query: None,
             types: TypeOptions::default(),
             snapshot: SnapshotOptions::default(),
+            registry: RegistryOptions::default(),
         }
     }
 }
@@ -171,6 +174,7 @@ impl CaptureOptions {
         own(self.set_own(name, value))
             .or_else(|| own(self.types.set(name, value)))
             .or_else(|| own(self.snapshot.set(name, value)))
+            .or_else(|| self.registry.set(name, value))
             .or_else(|| self.masks.set(name, value))
     }
 
@@ -258,6 +262,9 @@ impl CaptureOptions {
         }
         if self.heartbeat_query.is_some() && self.heartbeat_interval.is_none() {
             problems.push(invalid("heartbeat.interval.ms", "0", "more than 0, which heartbeat.action.query requires"));
+        }
+        if self.uses_avro() && !self.registry.is_set() {
+            problems.push(invalid("schema.registry.url", "", "the URL of a schema registry, which Avro requires"));
         }
         problems
     }
