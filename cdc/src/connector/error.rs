@@ -40,8 +40,9 @@ pub enum ConnectorError {
     /// A row no record can be made of or that the broker refuses, and `on.error` is `stop`. Rows before it are
     /// published and confirmed.
     #[error(
-        "{position} cannot be published: {}. Change the setting that rejects the row, or set on.error=dead-letter to move such rows to the dead-letter topic, or on.error=skip to drop them. Editing or deleting the row does not help, because the stream reads it as it was inserted",
-        pillion_trace_context::causes::text(.reason.as_ref())
+        "{position} cannot be published: {}. Change the setting that rejects the row, or set on.error=dead-letter to move such rows to the dead-letter topic, or on.error=skip to drop them. {}",
+        pillion_trace_context::causes::text(.reason.as_ref()),
+        editing(.position)
     )]
     Row {
         /// Which.
@@ -79,6 +80,27 @@ pub enum ConnectorError {
 impl From<StartError> for ConnectorError {
     fn from(error: StartError) -> ConnectorError {
         ConnectorError::Start(error)
+    }
+}
+
+impl ConnectorError {
+    /// Replaces advice that applies only to an outbox.
+    pub(super) fn for_tables(self) -> ConnectorError {
+        let text = match &self {
+            ConnectorError::Start(error) => error.for_tables(),
+            ConnectorError::OtherHistory(divergence) => Some(format!(
+                "{divergence}. If publication.name was just changed, run once more with the previous one. Otherwise the database was restored and its history has diverged: start once with --accept-timeline (accept.timeline=true) to resume from the slot's position. The tables are then snapshotted again, unless snapshot.mode is no_data; rows that only the lost history had stay in the topics"
+            )),
+            _ => None,
+        };
+        text.map_or(self, |text| ConnectorError::Postgres(text.into()))
+    }
+}
+
+fn editing(position: &RowPosition) -> &'static str {
+    match position.is_snapshot_row() {
+        true => "You can also correct the row, because the snapshot reads it again",
+        false => "Editing or deleting the row does not help, because the stream reads it as it was written",
     }
 }
 

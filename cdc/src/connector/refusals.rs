@@ -3,8 +3,11 @@
 //! A refused record spoils the transaction it was sent in, so everything since the last commit is sent again; this
 //! tells which row to treat differently then.
 
+use std::hash::{BuildHasher, Hash, Hasher, RandomState};
+
 use super::row::RowPosition;
 use crate::postgres::Lsn;
+use crate::postgres::pgoutput::Cell;
 use crate::progress::Progress;
 
 /// Refused rows remembered; more than a few at a time would mean that a topic's limits do not fit what is written.
@@ -25,6 +28,11 @@ pub(super) struct Refusals {
     rows: Vec<(RowPosition, Refusal)>,
     /// The last row of a transaction that was given up because of one of its rows, not known which.
     searched_to: Option<(Lsn, u64)>,
+    /// Whether the row may be in a snapshot's next chunk, which comes at another position each time.
+    searches_chunk: bool,
+    /// The position of a chunk that this session has sent and not committed.
+    chunk: Option<(Lsn, u64)>,
+    hasher: RandomState,
 }
 
 impl Refusals {
@@ -48,14 +56,37 @@ impl Refusals {
         }
     }
 
-    /// Some row up to the one `progress` ends at was refused: until they are published each is watched.
-    pub(super) fn search(&mut self, progress: &Progress) {
-        self.searched_to = Some((progress.commit_lsn, progress.ordinal));
+    /// Forgets the positions of snapshot rows: a new session gets past those before it reads the rows again.
+    pub(super) fn begin_session(&mut self) {
+        self.chunk = None;
+        for (known, _) in self.rows.iter_mut().filter(|(known, _)| known.is_snapshot_row()) {
+            known.commit_lsn = Lsn::new(u64::MAX);
+        }
     }
 
-    /// Whether the fate of each row matters.
-    pub(super) fn is_searching(&self) -> bool {
-        self.searched_to.is_some()
+    /// The position of a row in the chunk at `chunk`. A row that has changed since it was refused is another row.
+    pub(super) fn snapshot_row(&mut self, chunk: &RowPosition, row: &[Cell]) -> RowPosition {
+        let mut hasher = self.hasher.build_hasher();
+        for cell in row {
+            if let Cell::Text(text) = cell {
+                text.hash(&mut hasher);
+            }
+        }
+        let position = chunk.of_snapshot_row(hasher.finish());
+        self.chunk.get_or_insert((chunk.commit_lsn, chunk.ordinal));
+        self.renumber(&position);
+        position
+    }
+
+    /// Some row up to `last` was refused: until they are published each is watched.
+    pub(super) fn search(&mut self, last: (Lsn, u64)) {
+        self.searched_to = Some(last);
+        self.searches_chunk |= self.chunk.is_some();
+    }
+
+    /// Whether the fate of this row matters.
+    pub(super) fn is_searching(&self, position: &RowPosition) -> bool {
+        self.searched_to.is_some() || (self.searches_chunk && position.is_snapshot_row())
     }
 
     /// What is known of a row.
@@ -67,6 +98,9 @@ impl Refusals {
     pub(super) fn forget_published(&mut self, progress: &Progress) {
         if self.searched_to.is_some_and(|(commit_lsn, ordinal)| progress.covers(commit_lsn, ordinal)) {
             self.searched_to = None;
+        }
+        if self.chunk.take_if(|(commit_lsn, ordinal)| progress.covers(*commit_lsn, *ordinal)).is_some() {
+            self.searches_chunk = false;
         }
         self.rows.retain(|(row, _)| !progress.covers(row.commit_lsn, row.ordinal));
     }

@@ -75,6 +75,23 @@ impl Relay {
         describe(&mut span, event, position, commit_time);
         Some(RelaySpan { span: Box::new(span), transaction_rows: Arc::clone(transaction_rows) })
     }
+
+    /// [`start`](Self::start) for a record of a table's change. Its key consists of column values, which a span omits.
+    pub(super) fn start_change(
+        &self,
+        event: &mut OutboxEvent,
+        position: &RowPosition,
+        commit_time_micros: i64,
+        transaction_rows: &Arc<AtomicU64>,
+    ) -> Option<RelaySpan> {
+        self.tracer.as_ref().and(event.trace.as_ref())?;
+        let position = RowPosition { id: event.id().cloned(), ..position.clone() };
+        // So may its headers, with `add.headers`.
+        let (key, headers) = (event.key.take(), std::mem::take(&mut event.headers));
+        let span = self.start(event, &position, commit_time_micros, transaction_rows);
+        (event.key, event.headers) = (key, headers);
+        span
+    }
 }
 
 fn describe(span: &mut Span, event: &OutboxEvent, position: &RowPosition, commit_time: SystemTime) {

@@ -27,6 +27,8 @@ pub use start::StartError;
 pub(crate) use start::{Choices, check};
 
 const TOPIC_PREFIX: &str = "__pillion-progress-";
+/// Starts [`Progress::snapshot`] in the progress of a table connector.
+const TABLES_PREFIX: &str = "tables:";
 /// A PostgreSQL system id has 19 digits, and an OID at most 10.
 const SYSTEM_ID_DIGITS_MIN: usize = 15;
 
@@ -93,7 +95,7 @@ pub struct Progress {
     /// The id of the last row published, as text, to recognise it by.
     pub last_event_id: Option<Bytes>,
     /// The snapshot (`pg_snapshot`) in which the rows that were there before the slot are read, until they are
-    /// published; or which rows a polling connector has seen.
+    /// published; or which rows a polling connector has seen; or, with `capture=tables`, the state of the tables' snapshots.
     pub snapshot: Option<String>,
 }
 
@@ -109,6 +111,21 @@ impl Progress {
             last_event_id: None,
             snapshot: None,
         }
+    }
+
+    /// The state of the tables' snapshots, if a table connector wrote this progress. It is empty until there is one.
+    pub(crate) fn table_state(&self) -> Option<&str> {
+        self.snapshot.as_deref()?.strip_prefix(TABLES_PREFIX)
+    }
+
+    /// Marks the progress as a table connector's, with this state of its snapshots.
+    pub(crate) fn set_table_state(&mut self, state: &str) {
+        self.snapshot = Some([TABLES_PREFIX, state].concat());
+    }
+
+    /// Whether the last rows were read from an outbox table, and so have no position in the WAL.
+    pub(crate) fn is_read_from_table(&self) -> bool {
+        self.snapshot.is_some() && self.table_state().is_none()
     }
 
     /// Whether row `ordinal` (from 1) of the transaction whose commit record starts at `commit_lsn` is published.

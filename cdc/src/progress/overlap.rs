@@ -42,7 +42,7 @@ impl Overlap {
     /// Of a stream that begins at `confirmed`; `None` where it repeats nothing, or no row is known to hold it against.
     pub(crate) fn of(published: &Progress, confirmed: Lsn) -> Option<Overlap> {
         // Rows read from the table have no place in the log.
-        let knows_a_row = published.commit_lsn > Lsn::ZERO && published.snapshot.is_none();
+        let knows_a_row = published.commit_lsn > Lsn::ZERO && !published.is_read_from_table();
         let awaits_last_row = published.commit_lsn >= confirmed;
         (knows_a_row && (awaits_last_row || confirmed < published.end_lsn))
             .then(|| Overlap { published: published.clone(), awaits_last_row })

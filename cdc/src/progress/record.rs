@@ -2,9 +2,12 @@
 //!
 //! ```text
 //! key:   the slot's name, UTF-8
-//! value: int16 version (1)      int32 timeline      int64 commit LSN   int64 ordinal   int64 end LSN
+//! value: int16 version          int32 timeline      int64 commit LSN   int64 ordinal   int64 end LSN
 //!        int16 length, system id     int32 length or -1, last event id     int32 length or -1, snapshot
 //! ```
+//!
+//! An outbox connector writes version 1. A table connector writes version 2, which has the same fields: its ordinals
+//! count other things, so releases without table capture must refuse it.
 //!
 //! Numbers are big-endian, as everywhere in Kafka's formats. A version that is not known is refused: what a newer
 //! connector wrote may mean that rows are published which this one would publish again.
@@ -15,8 +18,8 @@ use thiserror::Error;
 use super::Progress;
 use crate::postgres::Lsn;
 
-/// The version written, and the only one there has been.
-const VERSION: i16 = 1;
+const OUTBOX_VERSION: i16 = 1;
+const TABLES_VERSION: i16 = 2;
 /// Longest system id, event id and snapshot; more is not what we wrote.
 const TEXT_LENGTH_MAX: usize = 1 << 20;
 
@@ -25,7 +28,7 @@ const TEXT_LENGTH_MAX: usize = 1 << 20;
 pub(crate) enum RecordError {
     /// A later connector's.
     #[error(
-        "it has version {0}, but this pillion supports only version 1. If a newer pillion wrote it, run that one; otherwise another producer has written to the topic"
+        "it has version {0}, but this pillion supports only versions 1 and 2. If a newer pillion wrote it, run that one; otherwise another producer has written to the topic"
     )]
     Version(i16),
     /// Cut short, too long, or a text that is none.
@@ -36,7 +39,7 @@ pub(crate) enum RecordError {
 /// The record's value.
 pub(crate) fn encode(progress: &Progress) -> Bytes {
     let mut value = Vec::with_capacity(64 + progress.system_id.len());
-    value.put_i16(VERSION);
+    value.put_i16(version_of(progress));
     value.put_u32(progress.timeline);
     value.put_u64(progress.commit_lsn.as_u64());
     value.put_u64(progress.ordinal);
@@ -57,7 +60,7 @@ pub(crate) fn encode(progress: &Progress) -> Bytes {
 pub(crate) fn decode(value: &[u8]) -> Result<Progress, RecordError> {
     let mut rest = value;
     let version = rest.try_get_i16().map_err(|_| RecordError::Malformed("version"))?;
-    if version != VERSION {
+    if !matches!(version, OUTBOX_VERSION | TABLES_VERSION) {
         return Err(RecordError::Version(version));
     }
     let timeline = rest.try_get_u32().map_err(|_| RecordError::Malformed("timeline"))?;
@@ -72,7 +75,12 @@ pub(crate) fn decode(value: &[u8]) -> Result<Progress, RecordError> {
     if !rest.is_empty() {
         return Err(RecordError::Malformed("end"));
     }
-    Ok(Progress { system_id, timeline, commit_lsn, ordinal, end_lsn, last_event_id, snapshot })
+    let progress = Progress { system_id, timeline, commit_lsn, ordinal, end_lsn, last_event_id, snapshot };
+    if version == version_of(&progress) { Ok(progress) } else { Err(RecordError::Malformed("snapshot")) }
+}
+
+fn version_of(progress: &Progress) -> i16 {
+    if progress.table_state().is_some() { TABLES_VERSION } else { OUTBOX_VERSION }
 }
 
 fn put_optional(value: &mut Vec<u8>, bytes: Option<&[u8]>) {

@@ -92,6 +92,36 @@ pub enum StartError {
     },
 }
 
+impl StartError {
+    /// The message for a table connector, if the usual one gives advice that applies only to an outbox.
+    pub(crate) fn for_tables(&self) -> Option<String> {
+        let (cause, flag) = match self {
+            StartError::NoProgress { slot, confirmed, topic } => (
+                format!(
+                    "slot {slot} is at {confirmed}, but topic {topic} has no progress record. If Debezium used the slot, set slot.start.lsn to its last offset. Otherwise earlier changes may be missing from the topics"
+                ),
+                "--adopt-slot (adopt.slot=true)",
+            ),
+            StartError::SlotAhead { slot, confirmed, published } => (
+                format!(
+                    "slot {slot} is at {confirmed}, but changes are published only up to {published}. The slot was recreated or advanced by something else, so the changes in between are lost"
+                ),
+                "--adopt-slot (adopt.slot=true)",
+            ),
+            StartError::System { was, is, .. } => (
+                format!(
+                    "a slot with this name was published from database system {was}, but the server is system {is}. If the two are unrelated, give each its own slot.name. If this server replaced the other one, the other's unpublished changes are lost"
+                ),
+                "--accept-timeline (accept.timeline=true)",
+            ),
+            _ => return None,
+        };
+        Some(format!(
+            "{cause}. Start once with {flag} to resume from the slot's position. The tables are then snapshotted again, unless snapshot.mode is no_data; a snapshot does not publish missed deletes"
+        ))
+    }
+}
+
 /// Where to begin: everything that the result covers is published. `progress` is the last committed record.
 ///
 /// # Errors
@@ -113,7 +143,7 @@ pub(crate) fn check(
     let published = progress.end_lsn;
     if server.slot.is_pending {
         // Written down before the slot was made, and then it was not: nothing is published.
-        if progress.snapshot.is_some() && progress.ordinal == 0 {
+        if progress.is_read_from_table() && progress.ordinal == 0 {
             return from_slot();
         }
         return Err(StartError::SlotGone { slot: name.slot.clone(), published });
@@ -150,7 +180,7 @@ pub(crate) fn check(
         return Err(StartError::Timeline { published, was: progress.timeline, is: server.timeline });
     }
     // Rows that were there before the slot have the position just before it.
-    let is_before_slot = progress.snapshot.is_some() && confirmed.bytes_since(published) == 1;
+    let is_before_slot = progress.is_read_from_table() && confirmed.bytes_since(published) == 1;
     if confirmed > published && !is_before_slot {
         if choices.adopt_slot {
             return from_slot();

@@ -89,10 +89,22 @@ fn another_history_halts_until_it_is_accepted() {
 }
 
 #[test]
+fn only_a_table_connector_writes_version_2() {
+    let mut tables = progress(1, 2, 3);
+    let mut outbox = encode(&tables).to_vec();
+    tables.set_table_state("cursor");
+    let value = encode(&tables);
+    assert_eq!((outbox[1], value[1]), (1, 2));
+    assert_eq!(decode(&value).unwrap().table_state(), Some("cursor"));
+    outbox[1] = 2;
+    assert_eq!(decode(&outbox), Err(RecordError::Malformed("snapshot")));
+}
+
+#[test]
 fn a_later_version_is_refused_and_so_is_rubbish() {
     let mut value = encode(&progress(1, 2, 3)).to_vec();
-    value[1] = 2;
-    assert_eq!(decode(&value), Err(RecordError::Version(2)));
+    value[1] = 3;
+    assert_eq!(decode(&value), Err(RecordError::Version(3)));
     let value = encode(&progress(1, 2, 3));
     for length in 0..value.len() {
         assert!(matches!(decode(&value[..length]), Err(RecordError::Malformed(_))), "cut at {length}");

@@ -123,6 +123,14 @@ pub trait Publisher: Send + Sync {
     /// [`PublishError`].
     fn ensure_topic(&mut self, topic: &str) -> impl Future<Output = Result<(), PublishError>> + Send;
 
+    /// The number of partitions of a topic that exists.
+    ///
+    /// # Errors
+    /// [`PublishError`].
+    fn partition_count(&mut self, _topic: &str) -> impl Future<Output = Result<usize, PublishError>> + Send {
+        async { Ok(1) }
+    }
+
     /// Why the event's topic, which exists, is sure to refuse it; `None` also where that cannot be told. May ask the
     /// cluster.
     fn foreseen_refusal(&mut self, _event: &OutboxEvent) -> impl Future<Output = Option<String>> + Send {

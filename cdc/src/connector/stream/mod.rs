@@ -255,7 +255,7 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
                     () = cancelled.cancelled() => return Ended::Cancelled,
                 };
                 match found {
-                    Some((position, reason)) => Ended::Refused(position, reason),
+                    Some((position, reason)) => writer::not_sent(position, reason),
                     None => {
                         if matches!(error, PublishError::TransactionRefused(_)) {
                             self.writer.search_refused();

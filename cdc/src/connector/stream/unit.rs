@@ -122,10 +122,30 @@ impl Unit {
     }
 
     /// A row was sent, or left out for good.
-    pub(super) fn add_row(&mut self, (commit_lsn, ordinal): (Lsn, u64), id: Option<bytes::Bytes>, bytes: usize) {
+    pub(super) fn add_row(&mut self, row: (Lsn, u64), id: Option<bytes::Bytes>, bytes: usize) {
+        self.advance(row, id);
+        self.count_row();
+        self.add_bytes(bytes);
+    }
+
+    /// Moves the progress to a row. This alone is no reason to commit.
+    pub(super) fn advance(&mut self, (commit_lsn, ordinal): (Lsn, u64), id: Option<bytes::Bytes>) {
         let progress = &mut self.reached.progress;
         (progress.commit_lsn, progress.ordinal, progress.last_event_id) = (commit_lsn, ordinal, id);
+    }
+
+    pub(super) fn count_row(&mut self) {
         self.reached.rows += 1;
+    }
+
+    /// Sets the state of a table connector's snapshots, which then has to be committed.
+    pub(super) fn set_table_state(&mut self, state: &str) {
+        self.reached.progress.set_table_state(state);
+        self.add_bytes(0);
+    }
+
+    /// A record was sent, so the unit has to be committed.
+    pub(super) fn add_bytes(&mut self, bytes: usize) {
         self.bytes += bytes;
         self.transaction_bytes += bytes;
         self.row_bytes = bytes;

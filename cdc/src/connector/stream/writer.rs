@@ -21,9 +21,11 @@ use super::unit::Unit;
 use crate::config::{Delivery, OnError};
 use crate::connector::error::{ConnectorError, Ended};
 use crate::connector::refusals::{Refusal, Refusals};
-use crate::connector::row::RowPosition;
+use crate::connector::relay::RelaySpan;
+use crate::connector::row::{ChangeId, RowPosition};
 use crate::connector::waiting::Waiting;
 use crate::postgres::Lsn;
+use crate::postgres::pgoutput::Cell;
 use crate::progress::{Progress, Reached};
 use crate::publish::{Asked, PublishError, Publisher};
 use crate::router::OutboxEvent;
@@ -46,6 +48,10 @@ pub(super) struct Writer<'a, P: Publisher> {
     sending: Option<Sending>,
     refusals: &'a mut Refusals,
     committed: Progress,
+    /// The table change that the unit's progress ends at, until a commit has written its id there.
+    last_change: Option<ChangeId>,
+    /// The position of a change or chunk that is partly sent, and that the unit's progress does not cover yet.
+    open_change: Option<(Lsn, u64)>,
 }
 
 impl<'a, P: Publisher> Writer<'a, P> {
@@ -59,6 +65,7 @@ impl<'a, P: Publisher> Writer<'a, P> {
         let config = via.config;
         let mut unit = Unit::new(published.clone(), config.commit_interval, config.kafka.transaction_timeout);
         unit.set_limit(publisher.commit_bytes_max());
+        refusals.begin_session();
         Writer {
             via,
             publisher,
@@ -69,6 +76,8 @@ impl<'a, P: Publisher> Writer<'a, P> {
             sending: Sending::new(config),
             refusals,
             committed: published,
+            last_change: None,
+            open_change: None,
         }
     }
 
@@ -156,7 +165,7 @@ impl<'a, P: Publisher> Writer<'a, P> {
 
     /// Finds an earlier refusal by the row's id, if rows are read from a table: each session numbers those again.
     pub(super) fn renumber_refusal(&mut self, position: &RowPosition) {
-        if self.unit.progress().snapshot.is_some() {
+        if self.unit.progress().is_read_from_table() {
             self.refusals.renumber(position);
         }
     }
@@ -191,9 +200,89 @@ impl<'a, P: Publisher> Writer<'a, P> {
         }
         let relay = self.via.relay;
         let span = transaction.and_then(|open| relay.start(&mut event, &position, commit_time_micros, open.rows()));
+        let (row, bytes) = ((position.commit_lsn, position.ordinal), event.size());
+        self.send(event, &position, span).await?;
+        self.unit.add_row(row, position.id, bytes);
+        if self.unit.should_split(row.1, self.in_flight.commits()) {
+            self.commit().await?;
+        }
+        Ok(())
+    }
+
+    /// Sends one of the records of a table's change or of a snapshot's chunk. Nothing may be committed until
+    /// [`end_change`](Self::end_change). `transaction` is given for a record that may get a span.
+    pub(super) async fn send_part(
+        &mut self,
+        mut event: OutboxEvent,
+        position: &RowPosition,
+        transaction: Option<&OpenTransaction>,
+    ) -> Result<(), Ended> {
+        self.open_change = Some((position.commit_lsn, position.ordinal));
+        self.ensure_topic(&event.topic).await.map_err(|error| not_sent(position.clone(), error))?;
+        let span = transaction.and_then(|open| {
+            self.via.config.status.received(open.commit_time_micros().div_euclid(1000));
+            self.via.relay.start_change(&mut event, position, open.commit_time_micros(), open.rows())
+        });
+        self.unit.add_bytes(event.size());
+        self.send(event, position, span).await
+    }
+
+    /// Moves the progress past a change or message, whose records have all been sent if it has any. Commits if its
+    /// transaction has to be split here.
+    pub(super) async fn end_change(&mut self, position: &RowPosition, id: Option<ChangeId>) -> Result<(), Ended> {
+        self.unit.advance((position.commit_lsn, position.ordinal), None);
+        (self.last_change, self.open_change) = (id, None);
+        if self.unit.should_split(position.ordinal, self.in_flight.commits()) {
+            self.commit().await?;
+        }
+        Ok(())
+    }
+
+    /// Sends a record that stands for no row, such as a heartbeat. The progress does not move.
+    pub(super) async fn send_metadata(&mut self, event: OutboxEvent) -> Result<(), Ended> {
+        let position = RowPosition { table: Arc::clone(&event.topic), commit_lsn: Lsn::ZERO, ordinal: 0, id: None };
+        self.ensure_topic(&event.topic).await.map_err(not_committed)?;
+        self.unit.add_bytes(event.size());
+        self.send(event, &position, None).await
+    }
+
+    /// Whether a commit would split a change or chunk.
+    pub(super) fn is_mid_change(&self) -> bool {
+        self.open_change.is_some()
+    }
+
+    /// Sets the state of the tables' snapshots, and makes sure that it is committed.
+    pub(super) fn set_table_state(&mut self, state: &str) {
+        if self.unit.progress().table_state() != Some(state) {
+            self.unit.set_table_state(state);
+        }
+    }
+
+    /// The position of a row in the snapshot chunk at `chunk`, by which an earlier refusal of it is found.
+    pub(super) fn snapshot_row(&mut self, chunk: &RowPosition, row: &[Cell]) -> RowPosition {
+        self.refusals.snapshot_row(chunk, row)
+    }
+
+    /// The number of partitions of a topic, which is created if it is missing.
+    pub(super) async fn partition_count(&mut self, topic: &Arc<str>) -> Result<usize, Ended> {
+        self.ensure_topic(topic).await.map_err(not_committed)?;
+        self.liveness.warn_if_slow(self.publisher.partition_count(topic)).await.map_err(not_committed)
+    }
+
+    /// Whether a topic, which is created if it is missing, is known to refuse records without a key.
+    pub(super) async fn requires_keys(&mut self, topic: &Arc<str>) -> Result<bool, Ended> {
+        self.ensure_topic(topic).await.map_err(not_committed)?;
+        let (topic, headers) = (Arc::clone(topic), Vec::new());
+        let probe =
+            OutboxEvent { topic, partition: None, key: None, value: None, headers, trace: None, timestamp_ms: 0 };
+        Ok(self.liveness.warn_if_slow(self.publisher.foreseen_refusal(&probe)).await.is_some())
+    }
+
+    /// Hands a record to the publisher, and queues its acknowledgement if it gets one.
+    async fn send(&mut self, event: OutboxEvent, position: &RowPosition, span: Option<RelaySpan>) -> Result<(), Ended> {
         let bytes = event.size();
         let counted = self.sending.as_mut().and_then(|sending| sending.row(&event.topic));
-        let asked = match (self.refusals.is_searching(), span.is_some()) {
+        let asked = match (self.refusals.is_searching(position), span.is_some()) {
             (true, _) => Asked::Alone,
             (false, true) => Asked::Fate,
             (false, false) => Asked::Nothing,
@@ -201,21 +290,12 @@ impl<'a, P: Publisher> Writer<'a, P> {
         // Pinned here, or it would be copied, record and all, by each future that holds it.
         let sent = self.liveness.warn_if_slow(std::pin::pin!(self.publisher.send(event, asked))).await;
         match sent {
-            Ok(acknowledgement) => {
-                let row = (position.commit_lsn, position.ordinal);
-                match acknowledgement {
-                    Some(acknowledgement) => {
-                        // As a slice the id would keep all that was read with it in memory, uncounted.
-                        let position =
-                            RowPosition { id: position.id.as_deref().map(Bytes::copy_from_slice), ..position };
-                        self.unit.add_row(row, position.id.clone(), bytes);
-                        self.in_flight.push_row(InFlightRow { acknowledgement, bytes, position, span, sent: counted });
-                    }
-                    None => self.unit.add_row(row, position.id, bytes),
-                }
-                if self.unit.should_split(row.1, self.in_flight.commits()) {
-                    self.commit().await?;
-                }
+            Ok(None) => Ok(()),
+            Ok(Some(acknowledgement)) => {
+                // As a slice the id would keep all that was read with it in memory, uncounted.
+                let id = position.id.as_deref().map(Bytes::copy_from_slice);
+                let position = RowPosition { id, ..position.clone() };
+                self.in_flight.push_row(InFlightRow { acknowledgement, bytes, position, span, sent: counted });
                 Ok(())
             }
             Err(error) => {
@@ -225,9 +305,22 @@ impl<'a, P: Publisher> Writer<'a, P> {
                 if let Some(counted) = counted {
                     counted.told(Err(&error));
                 }
-                Err(not_sent(position, error))
+                Err(not_sent(position.clone(), error))
             }
         }
+    }
+
+    /// Counts a change or a snapshot's row whose records were sent.
+    pub(super) fn count_row(&mut self) {
+        self.unit.count_row();
+    }
+
+    /// Logs and counts a change or a snapshot's row that is not published (`on.error=skip`).
+    pub(super) fn skip_part(&mut self, position: &RowPosition, reason: &(dyn Error + Send + Sync)) {
+        log_skipped(position, reason);
+        self.unit.count_skipped();
+        self.unit.count_row();
+        self.unit.add_bytes(0);
     }
 
     /// Counts the next record that is published as a dead letter.
@@ -249,6 +342,10 @@ impl<'a, P: Publisher> Writer<'a, P> {
 
     /// Commits everything sent so far. The outcome comes from [`next_settled`](Self::next_settled).
     pub(super) async fn commit(&mut self) -> Result<(), Ended> {
+        if let Some(change) = self.last_change.take() {
+            let Progress { commit_lsn, ordinal, .. } = *self.unit.progress();
+            self.unit.advance((commit_lsn, ordinal), Some(change.to_bytes()));
+        }
         let reached = self.unit.take(Instant::now());
         let sent = self.sending.as_mut().and_then(Sending::take);
         let outcome = self.liveness.warn_if_slow(self.publisher.commit(&reached.progress)).await;
@@ -331,7 +428,8 @@ impl<'a, P: Publisher> Writer<'a, P> {
 
     /// An unknown one of the uncommitted rows was refused: the next session sends each of them by itself.
     pub(super) fn search_refused(&mut self) {
-        self.refusals.search(self.unit.progress());
+        let Progress { commit_lsn, ordinal, .. } = *self.unit.progress();
+        self.refusals.search(self.open_change.unwrap_or((commit_lsn, ordinal)));
     }
 
     /// What follows from a record that was sent and not stored.
@@ -379,10 +477,16 @@ impl<'a, P: Publisher> Writer<'a, P> {
 }
 
 /// How a stream ends after the record of a row has failed.
-fn not_sent(position: RowPosition, error: PublishError) -> Ended {
+pub(super) fn not_sent(position: RowPosition, error: PublishError) -> Ended {
     match error {
+        // A record that stands for no row cannot be skipped or replaced.
+        PublishError::RecordRefused(_) if position.ordinal == 0 => {
+            Ended::Fatal(ConnectorError::Broker { position: None, reason: error })
+        }
         PublishError::RecordRefused(_) => Ended::Refused(position, error),
-        PublishError::Refused(_) => Ended::Fatal(ConnectorError::Broker { position: Some(position), reason: error }),
+        PublishError::Refused(_) => {
+            Ended::Fatal(ConnectorError::Broker { position: (position.ordinal > 0).then_some(position), reason: error })
+        }
         PublishError::Unavailable(_) | PublishError::TransactionRefused(_) => Ended::Publisher(error),
     }
 }

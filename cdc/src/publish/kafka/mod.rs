@@ -195,6 +195,10 @@ impl Publisher for KafkaPublisher {
         self.topics.ensure(topic).await
     }
 
+    async fn partition_count(&mut self, topic: &str) -> Result<usize, PublishError> {
+        self.topics.partitions_of(topic).await
+    }
+
     async fn foreseen_refusal(&mut self, event: &OutboxEvent) -> Option<String> {
         self.topics.refusal(event).await
     }

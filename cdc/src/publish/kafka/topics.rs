@@ -127,7 +127,7 @@ impl Topics {
         refusal
     }
 
-    async fn partitions_of(&self, topic: &str) -> Result<usize, PublishError> {
+    pub(super) async fn partitions_of(&self, topic: &str) -> Result<usize, PublishError> {
         let mut looks = 1;
         loop {
             match self.admin.describe_topics(&[topic.to_owned()]).await {
