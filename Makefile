@@ -8,7 +8,7 @@ with = tests/peers/with.sh $(1) --
 with-if-asked = $(if $(filter-out 0 no false,$(PEERS)),$(call with,$(1)))
 
 .DEFAULT_GOAL := help
-.PHONY: help demo build test test-needs test-portable lint lint-text soak format bench bench-cdc bench-tracing backlog build-bench kubernetes simulate fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances mirror bench-features
+.PHONY: help demo build test test-needs test-portable lint lint-text soak format bench bench-cdc bench-capture bench-tracing backlog build-bench kubernetes simulate fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances mirror bench-features
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:[^#]*## /\t/' | expand -t 18
@@ -66,6 +66,9 @@ bench: build-bench ## Benchmark the broker; PEERS=1 compares with Apache Kafka; 
 
 bench-cdc: build-bench ## Benchmark the connector against the walsender alone; PEERS=1 compares with Apache Kafka and Debezium; QUICK=1
 	@$(call with-if-asked,kafka debezium) $(BENCH) cdc --directory $(BUILD)/bench $(if $(filter-out 0 no false,$(QUICK)),--quick) $(BENCH_CDC_FLAGS)
+
+bench-capture: build-bench ## Benchmark table capture on pgbench's tables; PEERS=1 compares with Debezium; needs 20 GB of disk
+	@$(call with-if-asked,kafka debezium) $(BENCH) capture --directory $(BUILD)/bench $(BENCH_CAPTURE_FLAGS)
 
 bench-tracing: build-bench ## Measure the tracing overhead of broker and connector: off, 1 % and 100 % sampled; QUICK=1 for a short run
 	@$(BENCH) tracing --directory $(BUILD)/bench $(if $(filter-out 0 no false,$(QUICK)),--quick) $(BENCH_TRACING_FLAGS)

@@ -6,6 +6,7 @@
 //! over the rounds; every measurement is also a JSON line in a file.
 
 mod backlog;
+pub(crate) mod capture;
 mod consumer;
 mod database;
 mod drain;
@@ -19,7 +20,7 @@ pub(crate) mod traced;
 mod writers;
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
@@ -102,7 +103,10 @@ impl CdcSuite {
         let rounds = self.rounds.unwrap_or(if self.quick { 1 } else { 3 });
         ensure!(rounds > 0, "at least one round is required");
         fs::create_dir_all(&self.directory)?;
-        let ways = self.ways()?;
+        let mut ways = ways(&self.directory, self.pillion.as_deref(), self.delivery)?;
+        if self.tuned_debezium {
+            ways.debezium_settings = &TUNED_DEBEZIUM;
+        }
         let mut results = Results::to_file(&self.directory.join("bench-cdc.jsonl"))?;
         let mut database = Database::start()?;
 
@@ -123,20 +127,6 @@ impl CdcSuite {
         let (seconds, lines) = (begun.elapsed().as_secs(), results.path().display());
         println!("Rounds: {rounds}, medians are shown. It took {seconds} s. Every measurement: {lines}");
         Ok(())
-    }
-
-    fn ways(&self) -> Result<Ways> {
-        let kafka = Kafka::from_environment()?.map(Program::Kafka);
-        let debezium = std::env::var_os("DEBEZIUM").filter(|program| !program.is_empty()).map(PathBuf::from);
-        if kafka.is_none() {
-            eprintln!("Apache Kafka is not measured: run `make bench-cdc PEERS=1`, or set KAFKA_HOME.");
-        }
-        let pillion = Program::pillion(self.pillion.as_deref())?;
-        let mut ways = Ways::new(self.directory.clone(), pillion, kafka, debezium, self.delivery)?;
-        if self.tuned_debezium {
-            ways.debezium_settings = &TUNED_DEBEZIUM;
-        }
-        Ok(ways)
     }
 
     fn wants(&self, load: &str) -> bool {
@@ -195,6 +185,16 @@ impl CdcSuite {
         }
         Ok(())
     }
+}
+
+/// Pillion, and the peers that the environment names.
+fn ways(directory: &Path, pillion: Option<&Path>, delivery: Delivery) -> Result<Ways> {
+    let kafka = Kafka::from_environment()?.map(Program::Kafka);
+    let debezium = std::env::var_os("DEBEZIUM").filter(|program| !program.is_empty()).map(PathBuf::from);
+    if kafka.is_none() {
+        eprintln!("Apache Kafka is not measured: run make with PEERS=1, or set KAFKA_HOME.");
+    }
+    Ways::new(directory.to_owned(), Program::pillion(pillion)?, kafka, debezium, delivery)
 }
 
 /// The sides in an order that changes from round to round.

@@ -8,6 +8,7 @@
 //! suite, limits       `make bench`: rounds, medians, a table beside Apache Kafka
 //! backlog             `make backlog`: a full log in little memory, read back and checked
 //! cdc                 `make bench-cdc`: the outbox connector beside the walsender alone, Kafka and Debezium
+//! cdc::capture        `make bench-capture`: table capture on pgbench's tables, beside Debezium
 //! tracing             `make bench-tracing`: broker and connector with tracing off, at 1 % and at 100 %
 //! ```
 //!
@@ -71,6 +72,7 @@ enum Command {
     Suite(suite::Suite),
     Backlog(backlog::Backlog),
     Cdc(cdc::CdcSuite),
+    Capture(cdc::capture::CaptureSuite),
     Tracing(tracing::TracingSuite),
 }
 
@@ -105,6 +107,7 @@ fn run(line: CommandLine) -> Result<()> {
         Command::Suite(suite) => return suite.run(),
         Command::Backlog(backlog) => return backlog.run(),
         Command::Cdc(suite) => return suite.run(),
+        Command::Capture(suite) => return suite.run(),
         Command::Tracing(suite) => return suite.run(),
     };
     print(&figures?, line.json);

@@ -59,6 +59,12 @@ impl Process {
         }
     }
 
+    /// As [`Process::own_bytes`], from counters that may lag slightly. It does not slow the process down, so it can be
+    /// sampled during a measurement.
+    pub(crate) fn approximate_own_bytes(self) -> Result<u64> {
+        kilobytes(&self.read("status")?, "RssAnon:")
+    }
+
     /// The largest resident memory in bytes since the start or the last [`Process::reset_peak`].
     pub(crate) fn peak_resident_bytes(self) -> Result<u64> {
         kilobytes(&self.read("status")?, "VmHWM:")

@@ -9,7 +9,6 @@ use pillion_wire::messages::FetchRequest;
 use pillion_wire::messages::fetch::{FetchPartition, FetchTopic, PartitionData};
 use pillion_wire::records::{BatchHeader, BatchRecords, read_marker};
 
-use super::backlog::TOPIC;
 use crate::connection::{Connection, FETCH_VERSION, error_name};
 
 /// Bytes of an answer.
@@ -19,10 +18,11 @@ const WAIT_MS: i32 = 100;
 /// The isolation level that leaves out what is undecided and what was aborted.
 const READ_COMMITTED: i8 = 1;
 
-/// A consumer of the events' topic, which has one partition.
+/// A consumer of a topic that has one partition.
 #[derive(Debug)]
 pub(super) struct Consumer {
     connection: Connection,
+    topic: String,
     next_offset: i64,
     /// Producers in the midst of an aborted transaction.
     aborting: HashSet<i64>,
@@ -33,11 +33,11 @@ impl Consumer {
     ///
     /// # Errors
     /// When the broker does not answer.
-    pub(super) fn of_new_topic(address: &str) -> Result<Self> {
+    pub(super) fn of_new_topic(address: &str, topic: &str) -> Result<Self> {
         let mut connection = Connection::open(address)?;
         connection.greet()?;
-        connection.create_topic(TOPIC, 1, &[])?;
-        Ok(Self { connection, next_offset: 0, aborting: HashSet::new() })
+        connection.create_topic(topic, 1, &[])?;
+        Ok(Self { connection, topic: topic.to_owned(), next_offset: 0, aborting: HashSet::new() })
     }
 
     /// Reads what is there, waiting for it shortly: how many committed records there were. `each` gets their values'
@@ -52,7 +52,7 @@ impl Consumer {
             partition_max_bytes: ANSWER_BYTES,
             ..FetchPartition::default()
         };
-        let topic = FetchTopic { topic: TOPIC.to_owned(), partitions: vec![partition], ..FetchTopic::default() };
+        let topic = FetchTopic { topic: self.topic.clone(), partitions: vec![partition], ..FetchTopic::default() };
         let request = FetchRequest {
             max_wait_ms: WAIT_MS,
             min_bytes: 1,
@@ -65,7 +65,7 @@ impl Consumer {
         ensure!(response.error_code == 0, "Fetch: {}", error_name(response.error_code));
         let topic = response.responses.pop().context("the Fetch response has no topic")?;
         let partition = topic.partitions.into_iter().next().context("the Fetch response has no partition")?;
-        ensure!(partition.error_code == 0, "{TOPIC}: {}", error_name(partition.error_code));
+        ensure!(partition.error_code == 0, "{}: {}", self.topic, error_name(partition.error_code));
         self.take(partition, &mut each)
     }
 

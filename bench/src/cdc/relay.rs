@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 
 use super::Delivery;
+use super::backlog::TOPIC;
 use super::consumer::Consumer;
 use super::database::{Database, PUBLICATION};
 use crate::children::{Child, OwnFolder};
@@ -78,6 +79,8 @@ pub(super) struct Relay<'a> {
     side: Side,
     slot: String,
     url: String,
+    /// Further arguments of the connector, which take precedence.
+    pub(super) arguments: Vec<String>,
     broker: Server,
     connector: Option<Child>,
     standby: Option<Child>,
@@ -99,6 +102,7 @@ impl<'a> Relay<'a> {
             side,
             slot: slot.to_owned(),
             url: database.url(),
+            arguments: Vec::new(),
             broker,
             connector: None,
             standby: None,
@@ -113,7 +117,7 @@ impl<'a> Relay<'a> {
 
     /// A consumer of the new topic.
     pub(super) fn consumer(&self) -> Result<Consumer> {
-        Consumer::of_new_topic(self.broker.address())
+        Consumer::of_new_topic(self.broker.address(), TOPIC)
     }
 
     /// Starts the connector, or starts it again.
@@ -153,7 +157,7 @@ impl<'a> Relay<'a> {
                 command.env_remove(&variable);
             }
         }
-        command.current_dir(folder);
+        command.args(&self.arguments).current_dir(folder);
         self.ways.telemetry.told_to(command)
     }
 
