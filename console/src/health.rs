@@ -77,6 +77,8 @@ pub(crate) fn readiness(watched: &Watched, part: Option<Part>) -> Readiness {
 }
 
 fn readiness_allowing(watched: &Watched, part: Option<Part>, allow: Option<Allow>) -> Readiness {
+    // Read first: a part that is registered after this is then either seen below or covered by it.
+    let is_starting = watched.is_starting();
     let mut reasons = Vec::new();
     if watched.is_stopping() {
         reasons.push(Reason { part: "process".to_owned(), reason: "it is shutting down".to_owned() });
@@ -86,6 +88,9 @@ fn readiness_allowing(watched: &Watched, part: Option<Part>, allow: Option<Allow
     }
     if part != Some(Part::Broker) {
         reasons.extend(watched.connectors().iter().filter_map(|connector| of_connector(connector, part, allow)));
+    }
+    if is_starting && reasons.is_empty() {
+        reasons.push(Reason { part: "process".to_owned(), reason: "it is starting".to_owned() });
     }
     if !watched.permits(Role::Monitor) {
         // The error after the colon may name hosts, tables and topics.

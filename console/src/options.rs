@@ -21,6 +21,9 @@ pub struct ConsoleOptions {
     /// `ui.login`: whether requests need a user of the cluster. `None` leaves the choice to the caller, and is off if
     /// the caller makes none.
     pub login: Option<bool>,
+    /// Whether the process is not ready until [`Watched::started`](crate::Watched::started) is called. The console responds
+    /// before the caller can register the broker and the connectors, and would otherwise report an empty process as ready.
+    pub awaits_start: bool,
     /// Whether the metrics listener names topics and groups although the console has a login.
     pub(crate) are_metrics_public: bool,
     certificate: Option<PathBuf>,

@@ -115,7 +115,7 @@ impl Console {
             has_login: options.login == Some(true),
             certificate: certificate.map(Arc::new),
             trace_bytes: memory.trace_bytes(),
-            watched: Watched::default(),
+            watched: Watched::new(options.awaits_start),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
         };

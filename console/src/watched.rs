@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use pillion_broker::{BrokerObserver, InternalAccess};
-use pillion_cdc::{ConnectorConfig, Status};
+use pillion_cdc::{ConnectorConfig, Status, TableStatus};
 use pillion_client::{SaslMechanism, SecurityConfig};
 use pillion_tls::ReloadingServerConfig;
 
@@ -44,6 +44,7 @@ pub struct Watched {
 
 #[derive(Default)]
 struct Parts {
+    is_starting: bool,
     is_broker_coming: bool,
     is_stopping: bool,
     broker: Option<BrokerObserver>,
@@ -57,6 +58,10 @@ struct Parts {
 }
 
 impl Watched {
+    pub(crate) fn new(is_starting: bool) -> Self {
+        Self { parts: Arc::new(RwLock::new(Parts { is_starting, ..Parts::default() })), viewer: Viewer::default() }
+    }
+
     /// A broker is about to be started.
     pub fn broker_is_coming(&self) {
         self.parts.write().is_broker_coming = true;
@@ -88,6 +93,11 @@ impl Watched {
     /// setting comes before it.
     pub fn show_sagas(&self, url: String) {
         self.parts.write().sagas_url = Some(url);
+    }
+
+    /// All parts are registered; see [`ConsoleOptions::awaits_start`](crate::ConsoleOptions::awaits_start).
+    pub fn started(&self) {
+        self.parts.write().is_starting = false;
     }
 
     /// Everything is about to stop.
@@ -139,6 +149,10 @@ impl Watched {
         self.parts.read().certificate.clone()
     }
 
+    pub(crate) fn is_starting(&self) -> bool {
+        self.parts.read().is_starting
+    }
+
     pub(crate) fn is_stopping(&self) -> bool {
         self.parts.read().is_stopping
     }
@@ -159,6 +173,16 @@ impl Watched {
 
     pub(crate) fn connectors(&self) -> Vec<WatchedConnector> {
         self.parts.read().connectors.clone()
+    }
+
+    /// Whether the viewer may see a captured table's name and numbers. They reveal what its topic's would, so the ACLs
+    /// of the broker in this process apply. This locks the topic's partitions.
+    pub(crate) fn may_see_table(&self, table: &TableStatus) -> bool {
+        match self.viewer.role() {
+            Role::Administrator => true,
+            Role::Monitor => !self.has_broker() || self.broker().is_some_and(|own| own.topic(&table.topic).is_some()),
+            Role::Anonymous | Role::User => false,
+        }
     }
 
     pub(crate) fn cluster(&self) -> Option<Cluster> {

@@ -80,6 +80,7 @@ impl Sidecar {
         let mut options = configuration.console_options;
         options.check_certificate()?;
         options.login = Some(has_login);
+        options.awaits_start = true;
         options.memory_budget = configuration.broker.as_ref().map(BrokerConfig::memory_budget);
         if let Some(budget) = options.memory_budget {
             crate::allocator::fit_to(budget);
@@ -111,6 +112,7 @@ impl Sidecar {
         for NamedConnector { name, config, is_bootstrap_given } in configuration.named_connectors {
             sidecar.connectors.start(Some(name), config, own.filter(|_| !is_bootstrap_given));
         }
+        watched.started();
         // The caller prints to standard output next, which may be the same terminal or file.
         telemetry::flush_logs();
         Ok(sidecar)

@@ -1,6 +1,7 @@
 //! The status of captured tables: their topics, change counts and snapshot progress.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -64,6 +65,11 @@ pub enum TableSnapshotState {
 }
 
 impl TableSnapshotState {
+    /// Whether the snapshot still has rows to read.
+    pub fn is_unfinished(self) -> bool {
+        matches!(self, Self::Pending | Self::Running)
+    }
+
     /// The name in the console's API.
     pub fn name(self) -> &'static str {
         match self {
@@ -131,16 +137,19 @@ pub(super) type Tables = Mutex<BTreeMap<TableName, (String, Arc<TableCounters>)>
 
 impl Status {
     /// The captured tables in the order of their names, at most 10,000. It is empty for an outbox connector, and until
-    /// the first session has read the catalog.
-    pub fn tables(&self) -> Vec<TableStatus> {
-        let tables = self.shared.tables.lock();
-        let status = |(table, (topic, counters)): (&TableName, &(String, Arc<TableCounters>))| TableStatus {
-            table: table.clone(),
-            topic: topic.clone(),
-            snapshot: *counters.snapshot.lock(),
-            counts: counters.counts.each_ref().map(|count| count.load(Ordering::Relaxed)),
+    /// the first session has read the catalog. Each table is read when the iterator reaches it.
+    pub fn tables(&self) -> impl Iterator<Item = TableStatus> {
+        let first_from = |start: Bound<&TableName>| {
+            let tables = self.shared.tables.lock();
+            let (table, (topic, counters)) = tables.range((start, Bound::Unbounded)).next()?;
+            Some(TableStatus {
+                table: table.clone(),
+                topic: topic.clone(),
+                snapshot: *counters.snapshot.lock(),
+                counts: counters.counts.each_ref().map(|count| count.load(Ordering::Relaxed)),
+            })
         };
-        tables.iter().map(status).collect()
+        std::iter::successors(first_from(Bound::Unbounded), move |last| first_from(Bound::Excluded(&last.table)))
     }
 
     /// Lists a table and returns its counters, which outlive sessions.
@@ -171,10 +180,10 @@ mod tests {
         let counters = status.table(&table, "shop.public.customers");
         counters.add(TableOperation::Update, 1);
         counters.set_snapshot(TableSnapshotState::Running, 5, Some(9));
-        let listed = status.tables().pop().unwrap();
+        let listed = status.tables().next().unwrap();
         let counts: Vec<u64> = TableOperation::ALL.iter().map(|operation| listed.count(*operation)).collect();
         assert_eq!((counts, listed.snapshot.rows_read), (vec![0, 3, 0, 0, 0], 5));
         status.retain_tables(|_| false);
-        assert_eq!(status.tables(), []);
+        assert_eq!(status.tables().next(), None);
     }
 }
