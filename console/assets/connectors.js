@@ -1,21 +1,22 @@
-// Outbox connectors: a list, and one of them with its slot, its tables, its lag over time and its dead letters.
+// Connectors: a list, and one of them with its slot, its tables, its lag over time and its dead letters.
 
 import { Chart, rates } from "./chart.js";
 import { deadLetters } from "./deadletters.js";
 import { button, openForm, readOnly } from "./dialog.js";
-import { Tiles, facts, h, heading, link, setText } from "./dom.js";
+import { Table, Tiles, facts, h, heading, link, setText } from "./dom.js";
 import { bytes, count, duration, rate, several, stateOf, time } from "./format.js";
 import { connectorTable } from "./overview.js";
 import { Refusal, fetchJson, post, refresh } from "./server.js";
 
 const ASK_AGAIN = 10_000;
+const TABLES_SHOWN = 500;
 
 export function connectors() {
   const table = connectorTable();
   async function update() {
     table.update((await fetchJson("api/connectors")).connectors);
   }
-  return { title: "Outbox", element: h("div", {}, heading("Outbox connectors"), table.element), update, every: 2_000 };
+  return { title: "Connectors", element: h("div", {}, heading("Connectors"), table.element), update, every: 2_000 };
 }
 
 export function connector(name, settings) {
@@ -26,12 +27,13 @@ export function connector(name, settings) {
   const kept = new Chart("Retained WAL", ["Slot"], bytes, 1024);
   const [notice, parts] = [h("p", { class: "notice bad", hidden: true }), h("div", { class: "columns" })];
   const letters = deadLetters(name, settings);
+  const captured = capturedTables(name);
   const pause = button("Pause", () => openPauseForm(name));
   const resume = button("Resume", () => openResumeForm(name), "main");
   pause.hidden = resume.hidden = true;
   const actions = settings.allowWrites ? h("div", { class: "actions" }, pause, resume) : readOnly();
-  const element = h("div", {}, heading(name, { parent: link("Outbox connectors", "connectors"), actions }), notice, tiles.element,
-    charts, parts, h("h2", {}, "Dead letters"), letters.element);
+  const element = h("div", {}, heading(name, { parent: link("Connectors", "connectors"), actions }), notice, tiles.element,
+    captured.element, charts, parts, h("h2", {}, "Dead letters"), letters.element);
   const own = [];
   let [health, asked] = [null, -Infinity];
 
@@ -65,6 +67,7 @@ export function connector(name, settings) {
     published.update(rates(live, (sample) => sample.published));
     lag.update(live.map((sample) => [sample.atMs, sample.lagBytes]));
     kept.update(live.map((sample) => [sample.atMs, sample.retainedBytes]));
+    if (seen.capture === "tables") await captured.update();
     if (performance.now() - asked > ASK_AGAIN) {
       // It asks Postgres and the brokers anew, which is not done for each look.
       health = (await fetchJson("api/connector", { name })).health;
@@ -75,6 +78,30 @@ export function connector(name, settings) {
     }
   }
   return { title: name, element, update, every: 2_000 };
+}
+
+function capturedTables(connector) {
+  const changes = (title, operation, optional = "") => ({ title, class: `number ${optional}`, hint: "Since startup", text: (one) => count(one.changes[operation]) });
+  const table = new Table([
+    { title: "Table", text: (one) => one.table },
+    { title: "Topic", class: "optional", node: (one) => link(one.topic, "topic", one.topic) },
+    changes("Inserts", "create"), changes("Updates", "update"), changes("Deletes", "delete"), changes("Truncates", "truncate", "optional"),
+    { title: "Snapshot", text: (one) => snapshotText(one.snapshot) },
+  ], { key: (one) => one.table, label: "Captured tables", empty: "Tables are listed once the connector streams, if you may describe their topics." });
+  const more = h("p", { class: "more" });
+  const element = h("section", { hidden: true }, h("h2", {}, "Captured tables"), table.element, more);
+  async function update() {
+    const { total, tables } = await fetchJson("api/captured-tables", { connector, limit: TABLES_SHOWN });
+    element.hidden = false;
+    table.update(tables);
+    setText(more, total > tables.length ? `Showing ${count(tables.length)} of ${several(total, "table")}.` : "");
+  }
+  return { element, update };
+}
+
+function snapshotText({ state, rowsRead, rowsEstimated }) {
+  if (state === "running" && rowsEstimated > rowsRead) return `running, ${count(rowsRead)} of about ${several(rowsEstimated, "row")}`;
+  return rowsRead > 0 ? `${state}, ${several(rowsRead, "row")}` : state;
 }
 
 const limit = (slot) => (slot == null ? "" : slot.retainedBytesMax == null ? "no limit" : `limit ${bytes(slot.retainedBytesMax)}`);
@@ -107,9 +134,9 @@ function sections(seen) {
       ["Slot", seen.slotName], ["Held by", health.slot.holder ?? "no process"], ["WAL status", health.slot.isLost ? "lost; run pillion doctor for the recovery steps" : health.slot.walStatus],
       ["Confirmed LSN", health.slot.confirmedLsn], ["Server LSN", health.serverLsn], ["Retained WAL", `${bytes(health.slot.retainedBytes)}, ${limit(health.slot)}`],
     ])
-    : h("p", { class: "notice bad" }, `Replication slot ${seen.slotName} does not exist. Run pillion outbox init.`);
+    : h("p", { class: "notice bad" }, `Replication slot ${seen.slotName} does not exist. ${seen.capture === "tables" ? "Run pillion doctor for the fix." : "Run pillion outbox init."}`);
   const tables = health.tables.length
     ? facts(health.tables.map((table) => [table.name, `${table.rows == null ? "no row estimate yet" : `about ${several(table.rows, "row")}`}, ${bytes(table.bytes)}`]))
-    : h("p", { class: "empty" }, "None of the outbox tables exists.");
+    : h("p", { class: "empty" }, "None of the configured tables exists.");
   return [source, section(health.polling ? "Polling" : "Replication slot", slot), section("Tables", tables)];
 }

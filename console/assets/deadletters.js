@@ -19,7 +19,7 @@ export function deadLetters(connector, settings) {
     { title: "Source", class: "optional", text: (record) => header(record, "pillion.dead-letter.source") },
     { title: "Table", class: "nowrap optional", text: (record) => header(record, "pillion.dead-letter.table") },
     { title: "Row", class: "mono", node: (record) => link(header(record, "id") ?? "View message", "topic", record.topic, "message", String(record.partition), String(record.offset)) },
-    { title: "", class: "number", node: (record) => (settings.allowWrites ? again(record) : readOnly()) },
+    { title: "", class: "number", node: (record) => (!record.isReplayable ? null : settings.allowWrites ? again(record) : readOnly()) },
   ], { key: (record) => `${record.partition}-${record.offset}`, label: "Dead letters", empty: "" });
   const element = h("div", {}, table.element, h("div", { class: "more" }, total, status));
 
@@ -34,14 +34,14 @@ export function deadLetters(connector, settings) {
     button.disabled = false;
   }
 
-  async function update({ deadLetterTopic: topic, health }) {
+  async function update({ deadLetterTopic: topic, capture, health }) {
     setText(total, health.deadLetters > SHOWN ? `Showing the latest ${SHOWN} of ${count(health.deadLetters)}.` : "");
     if (!health.deadLetters) {
       const unknown = health.clusterError ?? health.error;
       return table.update([], unknown ? `The dead-letter topic cannot be read: ${unknown}` : [`There are no dead letters in ${topic}. With `, h("code", {}, "on.error=dead-letter"), ", rows that cannot be published are sent there."]);
     }
     const { records, tooLarge } = await fetchJson("api/messages", { topic, limit: SHOWN });
-    for (const record of records) record.topic = topic;
+    for (const record of records) Object.assign(record, { topic, isReplayable: capture !== "tables" });
     table.update(records.reverse(), tooLarge.length ? `The records of ${topic} are too large to show.` : `${topic} has no committed records.`);
   }
   return { element, update };

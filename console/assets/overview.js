@@ -25,7 +25,7 @@ export function overview() {
     h("div", { class: "charts pairs" }, records.element, traffic.element, behind.element, walHeading),
     h("div", { class: "columns wide-end" },
       h("section", {}, h("h2", {}, "Consumer groups by lag"), groups.element),
-      h("section", {}, h("h2", {}, "Outbox connectors"), connectors.element)));
+      h("section", {}, h("h2", {}, "Connectors"), connectors.element)));
   let [before, samples, sampled] = [null, [], 0];
   const own = [];
 
@@ -66,7 +66,7 @@ export function connectorTable() {
     { title: "Lag", class: "number nowrap", text: (one) => (one.lagMs > 0 || one.isPolling ? duration(one.lagMs / 1000) : bytes(one.lagBytes)) },
     { title: "Retained WAL", class: "number nowrap optional", text: (one) => (one.isPolling ? "none" : bytes(one.retainedBytes)) },
     { title: "Dead letters", class: "number optional", text: (one) => count(one.deadLetters) },
-  ], { key: (one) => one.name, label: "Outbox connectors", empty: ["No outbox connector runs in this process. ", h("code", {}, "pillion run --postgres URL --auto-init"), " starts one; ", h("code", {}, "pillion outbox init --help"), " explains the database setup."] });
+  ], { key: (one) => one.name, label: "Connectors", empty: ["No connector runs in this process. ", h("code", {}, "pillion run --postgres URL --auto-init"), " starts one for an outbox; add ", h("code", {}, "--capture tables --table NAME"), " to capture an ordinary table."] });
 }
 
 function offline(broker) {

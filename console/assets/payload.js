@@ -30,7 +30,14 @@ export function show(payload) {
     block.replaceChildren(...content());
   }
   choose(buttons[0], ways[0][1]);
-  return h("div", {}, h("div", { class: "tabs small" }, buttons, navigator.clipboard && copy), block);
+  const id = schemaId(payload);
+  const note = id != null && h("p", { class: "more" }, `This looks like Avro or another schema registry format, with schema id ${id}. Decode it with a consumer that uses the registry.`);
+  return h("div", {}, h("div", { class: "tabs small" }, buttons, navigator.clipboard && copy), block, note);
+}
+
+// Confluent's framing is a zero byte and a 32-bit schema id. A big-endian 64-bit integer may start in the same way.
+function schemaId({ hex, bytes }) {
+  return hex?.startsWith("0000") && bytes > 5 && bytes !== 8 ? parseInt(hex.slice(2, 10), 16) || null : null;
 }
 
 function isJson(text) {

@@ -102,6 +102,13 @@ groups:
         annotations:
           summary: "Connector {{ $labels.connector }} could not publish rows"
           description: "The rows are in the dead-letter topic. `pillion dead-letter list` shows them with the reasons."
+      - alert: PillionSnapshotStalled
+        expr: pillion_connector_unfinished_snapshots > 0 and changes(pillion_connector_snapshot_rows[15m]) == 0 and on (instance, connector) pillion_connector_state{state="streaming"} == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "A table snapshot of connector {{ $labels.connector }} makes no progress"
+          description: "Changes are published, but existing rows are not. Check for a long transaction or a lock on the table that `pillion status` names."
       - alert: PillionConnectorReconnects
         expr: increase(pillion_connector_sessions_total[15m]) > 5 unless max_over_time(pillion_connector_paused[15m]) == 1
         labels: { severity: warning }

@@ -206,7 +206,7 @@ async def check_a_narrow_screen_scrolls_in_one_direction(browser, program, pictu
 async def check_the_keyboard_reaches_everything(browser, program, pictures):
     async with Pillion(program) as pillion:
         await shown(browser, pillion.url + "/#/")
-        for key, title in [("t", "Topics"), ("g", "Groups"), ("c", "Outbox"), ("r", "Traces"), ("s", "Sagas"), ("b", "Broker"), ("o", "Overview")]:
+        for key, title in [("t", "Topics"), ("g", "Groups"), ("c", "Connectors"), ("r", "Traces"), ("s", "Sagas"), ("b", "Broker"), ("o", "Overview")]:
             await browser.press(key)
             await browser.wait(f"document.title === '{title} · pillion'")
         await browser.press("?")

@@ -65,11 +65,6 @@ pub enum TableSnapshotState {
 }
 
 impl TableSnapshotState {
-    /// Whether the snapshot still has rows to read.
-    pub fn is_unfinished(self) -> bool {
-        matches!(self, Self::Pending | Self::Running)
-    }
-
     /// The name in the console's API.
     pub fn name(self) -> &'static str {
         match self {
@@ -93,6 +88,18 @@ pub struct TableSnapshot {
     pub rows_read: u64,
     /// The planner's estimate of the table's rows; `None` if the table was never analyzed.
     pub rows_estimated: Option<u64>,
+}
+
+impl TableSnapshot {
+    /// Whether its rows are being read.
+    pub fn is_running(&self) -> bool {
+        self.state == TableSnapshotState::Running
+    }
+
+    /// Whether it is running or waits for its turn.
+    pub fn is_unfinished(&self) -> bool {
+        self.is_running() || self.state == TableSnapshotState::Pending
+    }
 }
 
 /// The status of one captured table.

@@ -1,4 +1,4 @@
-//! Outbox connectors: what they say of themselves, and what Postgres and the cluster say of them.
+//! Connectors: what they say of themselves, and what Postgres and the cluster say of them.
 
 use axum::Json;
 use axum::extract::{Query, State};
@@ -73,6 +73,7 @@ pub(super) fn summary(connector: &WatchedConnector) -> Value {
         "name": connector.name,
         "state": state_name(seen.state),
         "database": config.postgres.to_string(),
+        "capture": if config.capture.is_enabled() { "tables" } else { "outbox" },
         "isPolling": config.source_options.mode == SourceMode::Polling,
         "slotName": config.slot,
         "publication": config.publication,

@@ -29,6 +29,12 @@ pub(super) async fn replay(
 ) -> Result<Json<Value>, ApiError> {
     let Json(asked) = asked.map_err(|rejection| api.rejected(&rejection))?;
     let connector = connectors::find(&api, &asked.connector)?;
+    if connector.config.capture.is_enabled() {
+        return Err(ApiError::bad(
+            "a captured table's dead letter cannot be replayed, because that would write to the table; publish the row \
+             again with pillion cdc snapshot",
+        ));
+    }
     let position = (asked.partition, asked.offset);
     let (_, record) = messages::read(&api, &memory, &connector.config.dead_letter_topic, position, usize::MAX).await?;
     let value = record.into_whole_value().ok_or_else(|| ApiError::too_large("the dead letter"))?;

@@ -5,6 +5,7 @@
 //! rates of them.
 
 mod broker;
+mod captured_tables;
 mod clients;
 mod cluster;
 mod connectors;
@@ -71,6 +72,7 @@ const ROUTES: &[Route] = &[
     ("/api/connector", Role::Monitor, || get(connectors::describe)),
     ("/api/connector/pause", Role::Administrator, || post(connectors::pause)),
     ("/api/connector/resume", Role::Administrator, || post(connectors::resume)),
+    ("/api/captured-tables", Role::Monitor, || get(captured_tables::list)),
     ("/api/dead-letters/replay", Role::Administrator, || post(dead_letters::replay)),
     ("/api/sagas", Role::Administrator, || get(sagas::list)),
     ("/api/saga", Role::Administrator, || get(sagas::describe)),

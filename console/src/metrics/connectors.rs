@@ -1,4 +1,4 @@
-//! The outbox connectors.
+//! The connectors.
 
 use pillion_cdc::{Snapshot, State, Status};
 

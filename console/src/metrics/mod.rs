@@ -4,6 +4,7 @@
 //! metrics of their own, so that a topic or group beyond the bound on series is missing only where it has a name.
 
 mod broker;
+mod captured_tables;
 mod connectors;
 mod groups;
 mod process;
@@ -94,6 +95,7 @@ fn scrape(watched: &Watched, bytes: usize) -> String {
         "Log lines that were dropped because standard error did not accept them.",
         dropped_log_lines(),
     );
+    let bytes = bytes - captured_tables::write(&mut exposition, watched, bytes / 3);
     if let Some((seen, group_types)) = watched.broker().and_then(|broker| snapshot(&broker, bytes)) {
         broker::write(&mut exposition, &seen);
         topics::write(&mut exposition, &seen);

@@ -29,6 +29,7 @@ const REQUESTS: &[(&str, &str, u16, u16)] = &[
     ("/api/group/reset-offsets", r#"{"group":"hidden-group","topic":"hidden-topic","to":"latest"}"#, 403, 403),
     ("/api/connectors", "", 403, 200),
     ("/api/connector?name=missing", "", 403, 404),
+    ("/api/captured-tables", "", 403, 200),
     ("/api/connector/pause", r#"{"name":"shop"}"#, 403, 403),
     ("/api/connector/resume", r#"{"name":"shop"}"#, 403, 403),
     ("/api/dead-letters/replay", r#"{"connector":"shop","partition":0,"offset":0}"#, 403, 403),

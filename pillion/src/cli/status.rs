@@ -39,14 +39,14 @@ use crate::signals;
 Examples:
   pillion status                                   the local broker
   pillion status --watch
-  pillion status --postgres URL                    include a database's outbox
+  pillion status --postgres URL                    include a connector's replication slot
   pillion status --config pillion.toml --json
   pillion status -b kafka-1:9092 --all
 
 OFFSETS is the end offset minus the start offset, so it includes transaction markers. LAG is 0
-when a group has read every record, and otherwise a difference of offsets. Uptime, memory and
-recent errors are shown if the broker's web console responds. Problems do not change the exit
-code; use `pillion doctor` or `pillion health` for that.")]
+when a group has read every record, and otherwise a difference of offsets. Uptime, memory,
+captured tables and recent errors are shown if the broker's web console responds. Problems do not
+change the exit code; use `pillion doctor` or `pillion health` for that.")]
 pub(super) struct Arguments {
     /// Refresh until stopped
     #[arg(short, long)]

@@ -2,11 +2,13 @@
 //!
 //! Invariant: a console that is not there, or is something else, is no error.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use pillion_client::{ClientConfig, SecurityConfig};
 use pillion_console::ConsoleConfig;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::http_exchange::{self, HttpAnswer};
@@ -25,6 +27,35 @@ pub(super) struct Overview {
     pub(super) broker: Option<Broker>,
     #[serde(default)]
     pub(super) connectors: Vec<Connector>,
+    #[serde(skip)]
+    pub(super) captured: CapturedTables,
+}
+
+/// The first page of `/api/captured-tables`.
+#[derive(Debug, Clone, Default, Deserialize)]
+pub(super) struct CapturedTables {
+    pub(super) total: usize,
+    pub(super) tables: Vec<CapturedTable>,
+}
+
+/// A table that a connector captures.
+#[derive(Debug, Clone, Deserialize, Serialize)]
+pub(super) struct CapturedTable {
+    pub(super) connector: String,
+    pub(super) table: String,
+    pub(super) topic: String,
+    /// Counts by operation.
+    pub(super) changes: BTreeMap<String, u64>,
+    pub(super) snapshot: TableSnapshot,
+}
+
+/// A table's latest snapshot.
+#[derive(Debug, Clone, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct TableSnapshot {
+    pub(super) state: String,
+    pub(super) rows_read: u64,
+    pub(super) rows_estimated: Option<u64>,
 }
 
 /// The process.
@@ -54,6 +85,8 @@ pub(super) struct Broker {
 pub(super) struct Connector {
     pub(super) name: String,
     pub(super) state: String,
+    /// `outbox` or `tables`; earlier releases do not send it.
+    capture: Option<String>,
     pub(super) published: u64,
     pub(super) last_error: Option<String>,
     pub(super) paused: Option<Pause>,
@@ -105,12 +138,16 @@ fn is_loopback(address: &str) -> bool {
 /// Asks the console; `None` when nothing answers that can be understood, or it is another cluster's.
 pub(super) async fn ask(console: &ConsoleAccess, cluster_id: &str) -> Option<Overview> {
     let answer = console.get("/api/overview").await?;
-    let overview = read(&answer)?;
-    let is_same = overview.broker.as_ref().is_some_and(|broker| broker.cluster_id == cluster_id);
-    is_same.then_some(overview)
+    let mut overview: Overview = read(&answer)?;
+    overview.broker.as_ref().filter(|broker| broker.cluster_id == cluster_id)?;
+    if overview.connectors.iter().any(|connector| connector.capture.as_deref() == Some("tables")) {
+        let answer = console.get("/api/captured-tables?limit=500").await;
+        overview.captured = answer.as_ref().and_then(read).unwrap_or_default();
+    }
+    Some(overview)
 }
 
-fn read(answer: &HttpAnswer) -> Option<Overview> {
+fn read<T: DeserializeOwned>(answer: &HttpAnswer) -> Option<T> {
     (answer.status == 200).then(|| serde_json::from_str(&answer.body).ok())?
 }
 

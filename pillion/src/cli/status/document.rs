@@ -37,6 +37,7 @@ pub(super) fn document(look: &Look, rates: &Rates) -> Value {
             "pausedConnectors": paused.map(|connector| &connector.name).collect::<Vec<_>>(),
         })
     });
+    let captured = look.console.as_ref().map(|console| &console.captured);
     json!({
         "clusterId": cluster.cluster_id,
         "controller": cluster.controller,
@@ -46,6 +47,8 @@ pub(super) fn document(look: &Look, rates: &Rates) -> Value {
         "groups": look.groups.iter().map(|lag| group(lag, rates)).collect::<Vec<_>>(),
         "groupsLeftOut": look.groups_left_out,
         "connectors": look.connectors.iter().map(|one| connector(one, look, rates)).collect::<Vec<_>>(),
+        "capturedTables": captured.map(|captured| &captured.tables),
+        "capturedTablesLeftOut": captured.map(|captured| captured.total.saturating_sub(captured.tables.len())),
     })
 }
 

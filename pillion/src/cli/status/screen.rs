@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::time::{Duration, SystemTime};
 
-use super::console::Overview;
+use super::console::{Overview, TableSnapshot};
 use super::look::{Connector, Look, Topic};
 use super::rates::Rates;
 use crate::cli::duration;
@@ -20,6 +20,7 @@ pub(super) fn write(out: &mut impl Write, look: &Look, rates: &Rates, is_all: bo
     write_topics(out, look, rates, limit, is_all)?;
     write_groups(out, look, rates, limit)?;
     write_connectors(out, look, rates)?;
+    write_captured_tables(out, look, limit)?;
     write_errors(out, look)
 }
 
@@ -190,6 +191,30 @@ fn connector_row(connector: &Connector, look: &Look, rates: &Rates) -> [String; 
         or_dash(rate),
         or_dash(letters),
     ]
+}
+
+fn write_captured_tables(out: &mut impl Write, look: &Look, limit: usize) -> io::Result<()> {
+    let captured = look.console.as_ref().map(|console| &console.captured);
+    let Some(captured) = captured.filter(|captured| captured.total > 0) else { return Ok(()) };
+    writeln!(out, "\n{}; changes since the process started", counted(captured.total, "captured table"))?;
+    let mut table =
+        Table::new(["TABLE", "CONNECTOR", "TOPIC", ">INSERTS", ">UPDATES", ">DELETES", ">TRUNCATES", "SNAPSHOT"]);
+    for one in captured.tables.iter().take(limit) {
+        let [inserts, updates, deletes, truncates] =
+            ["create", "update", "delete", "truncate"].map(|operation| or_dash(one.changes.get(operation)));
+        let [name, connector, topic] = [&one.table, &one.connector, &one.topic].map(String::clone);
+        table.push([name, connector, topic, inserts, updates, deletes, truncates, snapshot_text(&one.snapshot)]);
+    }
+    table.write(out)?;
+    write_rest(out, captured.tables.len(), limit, captured.total.saturating_sub(captured.tables.len()))
+}
+
+fn snapshot_text(TableSnapshot { state, rows_read, rows_estimated }: &TableSnapshot) -> String {
+    match rows_estimated.filter(|rows| state == "running" && rows > rows_read) {
+        Some(rows) => format!("running, {rows_read} of about {}", counted(rows, "row")),
+        None if *rows_read > 0 => format!("{state}, {}", counted(*rows_read, "row")),
+        None => state.clone(),
+    }
 }
 
 fn write_errors(out: &mut impl Write, look: &Look) -> io::Result<()> {

@@ -1,0 +1,95 @@
+//! The tables that connectors capture. Totals by connector cover all of them; only the first have series of their own.
+
+use pillion_cdc::{TableOperation, TableStatus};
+
+use super::SERIES_BYTES;
+use crate::exposition::{Exposition, Kind};
+use crate::watched::{Watched, WatchedConnector};
+
+/// The most tables with series of their own, over all connectors.
+const TABLES_MAX: usize = 500;
+/// The number of series of a table.
+const TABLE_SERIES: usize = TableOperation::ALL.len() + 2;
+
+/// The sums over one connector's tables.
+#[derive(Default)]
+struct Totals {
+    tables: u64,
+    without_series: u64,
+    unfinished_snapshots: u64,
+    snapshot_rows: u64,
+}
+
+/// Writes the metrics, with series for the tables that fit into `bytes`, and returns the bytes that those take.
+pub(super) fn write(exposition: &mut Exposition, watched: &Watched, bytes: usize) -> usize {
+    let connectors = watched.connectors();
+    if connectors.is_empty() {
+        return 0;
+    }
+    let (mut totals, mut listed, mut used) = (Vec::new(), Vec::new(), 0);
+    for WatchedConnector { name, status, .. } in connectors.iter().filter(|one| one.config.capture.is_enabled()) {
+        let mut sums = Totals::default();
+        for table in status.tables() {
+            sums.tables += 1;
+            sums.unfinished_snapshots += u64::from(table.snapshot.is_unfinished());
+            sums.snapshot_rows += table.snapshot.rows_read;
+            let label = table.table.to_string();
+            // Escaping may double a table's name.
+            let after = used + TABLE_SERIES * (2 * SERIES_BYTES + name.len() + 2 * label.len());
+            if listed.len() < TABLES_MAX && after <= bytes && watched.may_see_table(&table) {
+                used = after;
+                listed.push((name.as_str(), label, table));
+            } else {
+                sums.without_series += 1;
+            }
+        }
+        totals.push((name.as_str(), sums));
+    }
+    write_totals(exposition, &totals);
+    write_tables(exposition, &listed);
+    used
+}
+
+fn write_totals(exposition: &mut Exposition, totals: &[(&str, Totals)]) {
+    let mut each = |name, help: &str, value: fn(&Totals) -> u64| {
+        let mut family = exposition.family(Kind::Gauge, name, help);
+        for (connector, sums) in totals {
+            family.series(&[("connector", connector)], value(sums));
+        }
+    };
+    each("pillion_connector_tables", "Number of captured tables.", |sums| sums.tables);
+    each("pillion_connector_tables_without_series", "Captured tables omitted from the per-table metrics.", |sums| {
+        sums.without_series
+    });
+    each("pillion_connector_unfinished_snapshots", "Table snapshots that are running or waiting.", |sums| {
+        sums.unfinished_snapshots
+    });
+    each("pillion_connector_snapshot_rows", "Rows read by the latest snapshot of each table, summed.", |sums| {
+        sums.snapshot_rows
+    });
+}
+
+fn write_tables(exposition: &mut Exposition, tables: &[(&str, String, TableStatus)]) {
+    let help = "Changes of a captured table by operation. Changes that are read again after a failure count again.";
+    let mut changes = exposition.family(Kind::Counter, "pillion_table_changes_total", help);
+    for (connector, name, table) in tables {
+        for operation in TableOperation::ALL {
+            let labels = [("connector", *connector), ("table", name), ("operation", operation.name())];
+            changes.series(&labels, table.count(*operation));
+        }
+    }
+    let mut each = |metric, help: &str, value: fn(&TableStatus) -> Option<u64>| {
+        let mut family = exposition.family(Kind::Gauge, metric, help);
+        for (connector, name, table) in tables.iter().filter(|(.., table)| table.snapshot.is_unfinished()) {
+            if let Some(value) = value(table) {
+                family.series(&[("connector", connector), ("table", name)], value);
+            }
+        }
+    };
+    each("pillion_table_snapshot_rows", "Rows read by the table's unfinished snapshot.", |table| {
+        Some(table.snapshot.rows_read)
+    });
+    each("pillion_table_snapshot_estimated_rows", "Estimated rows of a table with an unfinished snapshot.", |table| {
+        table.snapshot.rows_estimated
+    });
+}
