@@ -1,6 +1,8 @@
 //! The options of table capture, under Debezium's names.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
+use std::fmt;
 use std::time::Duration;
 
 use super::avro::RegistryOptions;
@@ -21,6 +23,7 @@ const PRESET_MODES: [(&str, &str, &str); 2] =
 #[derive(Debug, Clone)]
 pub struct CaptureOptions {
     is_enabled: bool,
+    pub(crate) given: GivenOptions,
     is_readable: bool,
     /// The entries of [`PRESET_MODES`] that were set explicitly, and therefore take precedence over the preset.
     explicit_modes: [bool; PRESET_MODES.len()],
@@ -50,6 +53,17 @@ pub struct CaptureOptions {
     pub(crate) types: TypeOptions,
     pub(crate) snapshot: SnapshotOptions,
     pub(crate) registry: RegistryOptions,
+}
+
+/// The names of all options that were set on the connector, without salts. They tell a given value from a default.
+#[derive(Clone, Default)]
+pub(crate) struct GivenOptions(pub(crate) BTreeSet<String>);
+
+impl fmt::Debug for GivenOptions {
+    /// Omits the names, so that equal settings print equally however they were set.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("..")
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -112,6 +126,7 @@ impl Default for CaptureOptions {
     fn default() -> CaptureOptions {
         CaptureOptions {
             is_enabled: false,
+            given: GivenOptions::default(),
             is_readable: false,
             explicit_modes: Default::default(),
             topics: TopicOptions {
@@ -157,6 +172,11 @@ impl CaptureOptions {
     /// `topic.prefix`. Default `pillion`.
     pub fn topic_prefix(&self) -> &str {
         &self.topics.prefix
+    }
+
+    /// Whether tables are snapshotted without a request, which `snapshot.mode=no_data` turns off.
+    pub fn takes_snapshots(&self) -> bool {
+        self.snapshot.reads_tables()
     }
 
     /// An option's name as it may be shown: the salt in the name of a hash mask is replaced by `***`.

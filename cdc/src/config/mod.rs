@@ -6,6 +6,7 @@ use std::time::Duration;
 use pillion_client::{SecurityConfig, SecurityError};
 use thiserror::Error;
 
+use crate::capture::CaptureOptions;
 use crate::catalog::Source;
 use crate::postgres::quoting::{IDENTIFIER_LENGTH_MAX, is_slot_name};
 use crate::postgres::{Lsn, PostgresUrl, TableName, TableNameError};
@@ -13,6 +14,7 @@ use crate::router::{OptionError, Router, RouterOptions, TopicRouteError, is_topi
 use crate::status::Status;
 
 mod kafka;
+mod kind;
 mod source;
 mod tables;
 #[cfg(test)]
@@ -75,15 +77,18 @@ pub enum OnPartitionsChanged {
 pub struct ConnectorConfig {
     /// The database.
     pub postgres: PostgresUrl,
-    /// `slot.name`: the replication slot. Default `pillion`.
+    /// `capture`, which chooses between an outbox (default) and ordinary tables, and the options for the latter. Set
+    /// them with [`ConnectorConfig::set`], which also applies the defaults of `capture=tables`.
+    pub capture: CaptureOptions,
+    /// `slot.name`: the replication slot. Default `pillion`, or `pillion_tables` with `capture=tables`.
     pub slot: String,
-    /// `publication.name`. Default `pillion_outbox`.
+    /// `publication.name`. Default `pillion_outbox`, or `pillion_tables` with `capture=tables`.
     pub publication: String,
     /// How rows are got out of the database.
     pub source_options: SourceOptions,
     /// `table.include.list`: the outbox tables, with their partitions and inheritance children. An entry that names no
     /// table exactly is a case-insensitive regular expression. Rows of other tables in the publication are ignored.
-    /// Default `public.outbox`.
+    /// Default `public.outbox`. With `capture=tables` these are the captured tables, and there is no default.
     pub tables: Vec<TableName>,
     /// `message.prefix`: the prefix under which `pg_logical_emit_message` stands for a row; `none` turns messages off.
     /// Default `outbox`.
@@ -109,7 +114,8 @@ pub struct ConnectorConfig {
     /// `on.failure`: `stop` (default) or `pause`. Only [`Connector::run_on_thread`](crate::Connector::run_on_thread)
     /// applies it.
     pub on_failure: OnFailure,
-    /// `dead.letter.topic`: where `on.error=dead-letter` sends rows to. Default `outbox.dead-letter`.
+    /// `dead.letter.topic`: where `on.error=dead-letter` sends rows to. Default `outbox.dead-letter`, or
+    /// `<topic.prefix>.dead-letter` with `capture=tables`.
     pub dead_letter_topic: String,
     /// `adopt.slot`: take the slot's position for the truth where no progress record says what was published before
     /// it, or where the slot was made anew. Default no.
@@ -141,9 +147,9 @@ pub struct ConnectorConfig {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum ConfigError {
     /// Not an option of the connector.
-    #[error("`{0}` is not an option of the outbox connector")]
+    #[error("`{0}` is not an option of the connector")]
     Unknown(String),
-    /// One of the router's.
+    /// One of the router's, or of table capture.
     #[error(transparent)]
     Router(OptionError),
     /// The topic rule.
@@ -173,12 +179,15 @@ pub enum ConfigError {
 impl ConnectorConfig {
     /// Defaults, for this database and these brokers.
     pub fn new(postgres: PostgresUrl, bootstrap_servers: Vec<String>) -> ConnectorConfig {
+        let capture = CaptureOptions::default();
+        let kind::Defaults { slot, publication, tables, dead_letter_topic } = kind::Defaults::of(&capture);
         ConnectorConfig {
             postgres,
-            slot: "pillion".to_owned(),
-            publication: "pillion_outbox".to_owned(),
+            capture,
+            slot,
+            publication,
             source_options: SourceOptions::default(),
-            tables: vec![TableName { schema: "public".to_owned(), name: "outbox".to_owned() }],
+            tables,
             message_prefix: "outbox".to_owned(),
             bootstrap_servers,
             security: SecurityConfig::default(),
@@ -190,7 +199,7 @@ impl ConnectorConfig {
             delivery: Delivery::ExactlyOnce,
             on_error: OnError::Stop,
             on_failure: OnFailure::Stop,
-            dead_letter_topic: "outbox.dead-letter".to_owned(),
+            dead_letter_topic,
             adopt_slot: false,
             slot_start_lsn: None,
             accept_timeline: false,
@@ -202,11 +211,18 @@ impl ConnectorConfig {
         }
     }
 
-    /// Sets one option by its dotted name; the router's are those of [`RouterOptions::set`].
+    /// Sets one option by its dotted name; the router's are those of [`RouterOptions::set`]. The order of the calls
+    /// does not matter: [`validate`](Self::validate) refuses the options of the other kind of connector.
     ///
     /// # Errors
     /// [`ConfigError`] when the name is unknown or the value impossible.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), ConfigError> {
+        self.set_option(name, value)?;
+        self.capture.given.0.insert(CaptureOptions::redacted_key(name).into_owned());
+        Ok(())
+    }
+
+    fn set_option(&mut self, name: &str, value: &str) -> Result<(), ConfigError> {
         match name {
             "slot.name" => self.slot = value.to_owned(),
             "publication.name" => self.publication = value.to_owned(),
@@ -228,11 +244,14 @@ impl ConnectorConfig {
             _ if TopicCreation::is_key(name) => self.topic_creation.set(name, value)?,
             _ if SecurityConfig::is_key(name) => self.security.set(name, value)?,
             _ => {
-                if let Some(outcome) = self.source_options.set(name, value).or_else(|| self.kafka.set(name, value)) {
+                let outcome = self.source_options.set(name, value).or_else(|| self.kafka.set(name, value));
+                if let Some(outcome) = outcome.or_else(|| self.set_capture_option(name, value)) {
                     return outcome;
                 }
                 return self.router.set(name, value).map_err(|error| match error {
-                    OptionError::Unknown(name) => ConfigError::Unknown(name),
+                    OptionError::Unknown(name) => {
+                        ConfigError::Unknown(CaptureOptions::redacted_key(&name).into_owned())
+                    }
                     other => ConfigError::Router(other),
                 });
             }
@@ -243,7 +262,7 @@ impl ConnectorConfig {
     /// The prefix of the logical decoding messages that this connector publishes; `None` if it publishes none.
     pub fn published_message_prefix(&self) -> Option<&str> {
         let is_replicated = self.source_options.mode == SourceMode::Replication;
-        (is_replicated && self.message_prefix != "none").then_some(&self.message_prefix)
+        (is_replicated && !self.capture.is_enabled() && self.message_prefix != "none").then_some(&self.message_prefix)
     }
 
     /// What [`crate::outbox`] and [`crate::checks`] need to know.
@@ -266,7 +285,11 @@ impl ConnectorConfig {
         let publication = &self.publication;
         let is_name = (1..=IDENTIFIER_LENGTH_MAX).contains(&publication.len()) && !publication.contains('\0');
         require(is_name, "publication.name", publication, "expected 1 to 63 bytes");
-        require(!self.tables.is_empty(), "table.include.list", &"", "expected at least one outbox table");
+        let expected = match self.capture.is_enabled() {
+            true => "capture=tables has no default; name the tables with --table or table.include.list",
+            false => "expected at least one outbox table",
+        };
+        require(!self.tables.is_empty(), "table.include.list", &"", expected);
         let servers = &self.bootstrap_servers;
         let are_named = !servers.is_empty() && servers.iter().all(|server| !server.is_empty());
         require(are_named, "bootstrap.servers", &servers.join(","), "expected a comma-separated list of host:port");
@@ -299,6 +322,7 @@ impl ConnectorConfig {
         errors.extend(self.security.validate().err().into_iter().flatten().map(ConfigError::from));
         errors.extend(self.source_options.problems(self.delivery));
         errors.extend(self.kafka.problems());
+        errors.extend(self.kind_problems());
         if let Err(error) = Router::new(self.router.clone()) {
             errors.push(error.into());
         }

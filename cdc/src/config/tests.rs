@@ -115,3 +115,51 @@ fn a_start_is_read_as_postgres_and_debezium_write_it_and_needs_a_progress_record
     config.set("delivery", "at-least-once").unwrap();
     assert!(config.validate().is_err());
 }
+
+fn configured<'a>(options: impl IntoIterator<Item = &'a (&'a str, &'a str)>) -> ConnectorConfig {
+    let mut config = config();
+    options.into_iter().for_each(|(name, value)| config.set(name, value).expect(name));
+    config
+}
+
+#[test]
+fn the_defaults_of_table_capture_do_not_depend_on_the_order_of_options() {
+    let names = |config: ConnectorConfig| {
+        assert_eq!((config.validate(), config.published_message_prefix()), (Ok(()), None));
+        format!("{} {} {} {}", config.slot, config.publication, config.tables[0], config.dead_letter_topic)
+    };
+    let defaults = [("capture", "tables"), ("topic.prefix", "shop"), ("table.include.list", "outbox")];
+    let explicit = [("slot.name", "pillion"), ("dead.letter.topic", "outbox.dead-letter")];
+    for (options, expected) in [
+        (defaults.to_vec(), "pillion_tables pillion_tables public.outbox shop.dead-letter"),
+        ([&defaults[..], &explicit].concat(), "pillion pillion_tables public.outbox outbox.dead-letter"),
+    ] {
+        assert_eq!(names(configured(&options)), expected);
+        assert_eq!(names(configured(options.iter().rev())), expected);
+    }
+}
+
+#[test]
+fn options_of_the_other_kind_and_impossible_combinations_are_refused_by_name() {
+    let only_problem = |config: ConnectorConfig| match &config.validate().unwrap_err()[..] {
+        [problem] => problem.to_string(),
+        problems => panic!("{problems:?}"),
+    };
+    let tables = [("capture", "tables"), ("table.include.list", "customers")];
+    for option in [
+        ("route.by.field", "aggregatetype"),
+        ("message.prefix", "outbox"),
+        ("snapshot", "initial"),
+        ("source.mode", "polling"),
+        ("delivery", "at-least-once"),
+    ] {
+        assert!(only_problem(configured(tables.iter().chain([&option]))).contains(option.0), "{option:?}");
+    }
+    assert!(only_problem(configured(&tables[..1])).starts_with("table.include.list"));
+    let without_progress = [("delivery", "at-least-once"), ("snapshot.mode", "no_data")];
+    assert_eq!(configured(tables.iter().chain(&without_progress)).validate(), Ok(()));
+
+    let masked = configured(&[("column.mask.hash.v2.SHA-256.with.salt.pepper", "public.outbox.payload")]);
+    let shown = format!("{masked:?} {}", only_problem(masked.clone()));
+    assert!(shown.contains("with.salt.*** applies only to captured tables") && !shown.contains("pepper"), "{shown}");
+}

@@ -8,7 +8,7 @@ use clap::Args;
 use pillion_console::TraceStore;
 use pillion_trace_context::telemetry::TelemetrySettings;
 
-use super::flags::{BrokerFlags, ConfigurationFlags};
+use super::flags::{BrokerFlags, CAPTURE_KINDS, ConfigurationFlags};
 use super::process::{self, Kind};
 use crate::config::{self, Layers, Parts};
 use crate::embedded_postgres::{BinarySource, EmbeddedPostgres, EmbeddedPostgresOptions};
@@ -23,6 +23,7 @@ Examples:
   pillion dev                                       temporary data, removed on exit
   pillion dev --data-dir ./dev --postgres-port 5433 --otlp-port 4318
   pillion dev --table orders.outbox --table payments.outbox
+  pillion dev --capture tables --table 'public.*'   capture the tables that you create
 
 Without --data-dir, the data is temporary: its default applies only to `broker` and `run`.
 
@@ -38,7 +39,10 @@ pub(super) struct Arguments {
     broker: BrokerFlags,
     #[command(flatten)]
     postgres: PostgresFlags,
-    /// Outbox table; may be repeated [default: public.outbox]
+    /// Publish the rows of an outbox, or the changes of ordinary tables [default: outbox]
+    #[arg(long, value_name = "KIND", value_parser = CAPTURE_KINDS)]
+    capture: Option<String>,
+    /// Outbox table [default: public.outbox], or table to capture; can be repeated
     #[arg(long = "table", value_name = "[SCHEMA.]TABLE")]
     tables: Vec<String>,
     /// Port of the OTLP/HTTP trace receiver on 127.0.0.1 [default: a free port]
@@ -105,14 +109,17 @@ impl Arguments {
                 let first = broker.listeners.first().and_then(|first| broker.security_protocol(&first.name));
                 first != Some(pillion_broker::SecurityProtocol::Plaintext)
             });
+            let tables = configuration.connector.as_ref().filter(|connector| connector.capture.is_enabled());
+            let topic_prefix = tables.map(|connector| connector.capture.topic_prefix().to_owned());
             let mut sidecar = Sidecar::start(configuration).await?;
             if let Some(traces) = &traces {
                 sidecar.show_traces(traces);
             }
             let table = self.tables.first().and_then(|list| list.split(',').next()).unwrap_or("outbox");
+            let example = example(&url, table, topic_prefix.as_deref());
             let outcome = match sidecar
                 .announce()
-                .and_then(|()| print_addresses(&sidecar, &url, table, traces.as_ref(), is_secured))
+                .and_then(|()| print_addresses(&sidecar, &url, &example, traces.as_ref(), is_secured))
             {
                 Ok(()) => tokio::select! {
                     () = stop.cancelled() => Ok(()),
@@ -131,6 +138,9 @@ impl Arguments {
         self.broker.add_to(layers);
         layers.add_flag("pillion dev", config::POSTGRES_URL, EmbeddedPostgres::connector_url(url));
         layers.add_flag("pillion dev", config::AUTO_INIT, "true".to_owned());
+        if let Some(kind) = &self.capture {
+            layers.add_flag("--capture", config::CAPTURE, kind.clone());
+        }
         if !self.tables.is_empty() {
             layers.add_flag("--table", config::TABLE_INCLUDE_LIST, self.tables.join(","));
         }
@@ -143,10 +153,20 @@ impl Default for PostgresFlags {
     }
 }
 
+/// The first steps: how to cause an event, and its topic. Only a table connector has a `topic_prefix`.
+fn example(url: &str, table: &str, topic_prefix: Option<&str>) -> (String, String) {
+    let Some(prefix) = topic_prefix else {
+        let row = "(id, aggregatetype, aggregateid, type, payload) VALUES (gen_random_uuid(), 'order', '42', 'OrderPlaced', '{}')";
+        let write = format!("Write an event:\n  psql '{url}' -c \"INSERT INTO {table} {row}\"");
+        return (write, "outbox.event.order".to_owned());
+    };
+    (format!("Create a table with a primary key, and change a row:\n  psql '{url}'"), format!("{prefix}.SCHEMA.TABLE"))
+}
+
 fn print_addresses(
     sidecar: &Sidecar,
     url: &str,
-    table: &str,
+    (write, topic): &(String, String),
     traces: Option<&TraceStore>,
     is_secured: bool,
 ) -> Result<()> {
@@ -169,11 +189,10 @@ To see your service's traces, start it with:
     writeln!(
         stdout,
         "
-Write an event:
-  psql '{url}' -c \"INSERT INTO {table} (id, aggregatetype, aggregateid, type, payload) VALUES (gen_random_uuid(), 'order', '42', 'OrderPlaced', '{{}}')\"
+{write}
 Read it{settings}:
-  kcat -b {address} -C -t outbox.event.order
-  pillion consume outbox.event.order -b {address} --read-committed --json
+  kcat -b {address} -C -t {topic}
+  pillion consume {topic} -b {address} --read-committed --json
 
 Press Ctrl-C to stop."
     )?;

@@ -8,6 +8,9 @@ use clap::Args;
 use super::cluster::BOOTSTRAP_ALIASES;
 use crate::config::{self, Configuration, Layers, Parts};
 
+/// The values of `--capture`.
+pub(super) const CAPTURE_KINDS: [&str; 2] = ["outbox", "tables"];
+
 /// Where settings come from.
 #[derive(Debug, Args, Default)]
 pub(super) struct ConfigurationFlags {
@@ -82,7 +85,7 @@ pub(super) struct ConnectorFlags {
     /// Brokers to publish to, separated by commas
     #[arg(short, long, aliases = BOOTSTRAP_ALIASES, value_name = "HOST[:PORT]")]
     pub(super) bootstrap: Option<String>,
-    /// Create the outbox table, publication and replication slot if they are missing
+    /// Create the publication, the replication slot and the outbox table if they are missing
     #[arg(long)]
     pub(super) auto_init: bool,
     /// Start from the slot's current position if the stored progress is missing or older. Earlier events are not
@@ -119,16 +122,19 @@ pub(super) struct SourceFlags {
     /// Use only this connector of the configuration
     #[arg(long, value_name = "NAME")]
     pub(super) connector: Option<String>,
-    /// Database with the outbox: postgresql://user:password@host:port/database
+    /// Database to read from: postgresql://user:password@host:port/database
     #[arg(long, value_name = "URL")]
     pub(super) postgres: Option<String>,
-    /// Replication slot [default: pillion]
+    /// Publish the rows of an outbox, or the changes of ordinary tables [default: outbox]
+    #[arg(long, value_name = "KIND", value_parser = CAPTURE_KINDS)]
+    pub(super) capture: Option<String>,
+    /// Replication slot [default: pillion, or pillion_tables with --capture tables]
     #[arg(long, value_name = "NAME")]
     pub(super) slot: Option<String>,
-    /// Publication [default: pillion_outbox]
+    /// Publication [default: pillion_outbox, or pillion_tables with --capture tables]
     #[arg(long, value_name = "NAME")]
     pub(super) publication: Option<String>,
-    /// Outbox table; can be repeated [default: public.outbox]
+    /// Outbox table [default: public.outbox], or table to capture; can be repeated
     #[arg(long = "table", value_name = "[SCHEMA.]TABLE")]
     pub(super) tables: Vec<String>,
 }
@@ -140,6 +146,7 @@ impl SourceFlags {
         }
         let single = [
             ("--postgres", config::POSTGRES_URL, &self.postgres),
+            ("--capture", config::CAPTURE, &self.capture),
             ("--slot", config::SLOT_NAME, &self.slot),
             ("--publication", config::PUBLICATION_NAME, &self.publication),
         ];

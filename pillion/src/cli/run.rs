@@ -8,11 +8,12 @@ use super::process::{self, Kind};
 use crate::config::Parts;
 use crate::{initial_topics, sidecar, signals};
 
-/// Run the broker and the outbox connector together
+/// Run the broker and the connector together
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   pillion run --postgres postgresql://shop:secret@localhost/shop --auto-init
+  pillion run --postgres URL --capture tables --table public.customers --auto-init
   pillion run --config pillion.toml --data-dir /var/lib/pillion --listen 0.0.0.0:9092
   pillion run --postgres URL --listener DOCKER://0.0.0.0:9094=pillion:9094
 

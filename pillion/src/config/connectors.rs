@@ -1,13 +1,12 @@
 //! From texts to connectors: that of the plain keys, and one for each `connector.<name>`.
 
-use std::collections::HashMap;
-
 use pillion_cdc::{ConnectorConfig, PostgresUrl, SnapshotMode};
 
 use super::keys::{self, Part};
 use super::layers::{Origin, Settings};
 use super::messages::{self, Candidate};
 use super::named::{self, Named};
+use super::redaction::without_salt;
 
 /// Stands for the database where none is needed to say what is wrong.
 pub(crate) const NO_DATABASE: &str = "postgresql://nobody@localhost/nowhere?use_environment=false";
@@ -37,9 +36,13 @@ pub(super) fn read(
     let url = if is_inherited_only { NO_DATABASE.parse().ok() } else { postgres_url(plain, problems) };
     let (mut connector, mut inherited_problems) = (None, Vec::new());
     if let Some(url) = url {
-        let (config, unset) = typed(url, plain);
+        let (config, unset) = typed(url, &own_plain_keys(plain, named));
         problems.extend(unset.into_iter().map(|(_, problem)| problem));
         inherited_problems = invalid(&config);
+        if is_inherited_only && config.capture.is_enabled() {
+            // Each connector may complete these settings, with its tables for example, and is checked by itself.
+            inherited_problems.clear();
+        }
         problems.extend(inherited_problems.iter().cloned());
         connector = (!is_inherited_only).then_some(config);
     }
@@ -50,14 +53,16 @@ pub(super) fn read(
         if let Some(url) = postgres_url(&settings, &mut found) {
             // What is wrong with the plain keys has been said.
             let (config, unset) = typed(url, &settings);
-            found.extend(unset.into_iter().filter(|(key, _)| own.contains_key(key)).map(|(_, problem)| problem));
+            let is_new =
+                |key: &str| own.contains_key(key) || named::is_for_other_kind(key, named::captures_tables(plain));
+            found.extend(unset.into_iter().filter(|(key, _)| is_new(key)).map(|(_, problem)| problem));
             found.extend(invalid(&config).into_iter().filter(|problem| !inherited_problems.contains(problem)));
             let is_bootstrap_given = settings.contains_key(keys::BOOTSTRAP_SERVERS);
             others.push(NamedConnector { name: name.clone(), config, is_bootstrap_given });
         }
         problems.extend(found.into_iter().map(|problem| format!("connector {name}: {problem}")));
     }
-    problems.extend(shared_slots(connector.as_ref(), &others));
+    problems.extend(clashes(connector.as_ref(), &others));
     let is_explicit = |own: &Settings| own.contains_key(keys::MESSAGE_PREFIX);
     let first = connector.as_mut().map(|config| Candidate { name: "default", is_explicit: is_explicit(plain), config });
     let rest = others.iter_mut().map(|NamedConnector { name, config, .. }| Candidate {
@@ -67,6 +72,17 @@ pub(super) fn read(
     });
     warnings.extend(messages::assign(first.into_iter().chain(rest)));
     (connector, others)
+}
+
+/// The plain keys without those that are only there for a named connector of the other kind to inherit.
+fn own_plain_keys(plain: &Settings, named: &Named) -> Settings {
+    let has_tables = named::captures_tables(plain);
+    let is_other_kind = |own: &Settings| own.contains_key(keys::CAPTURE) && named::captures_tables(own) != has_tables;
+    let mut settings = plain.clone();
+    if named.values().any(is_other_kind) {
+        settings.retain(|key, _| !named::is_for_other_kind(key, has_tables));
+    }
+    settings
 }
 
 fn names_database(plain: &Settings) -> bool {
@@ -90,13 +106,21 @@ fn typed(url: PostgresUrl, settings: &Settings) -> (ConnectorConfig, Vec<(&'stat
             key => config.set(key, &setting.value).map_err(|error| error.to_string()),
         };
         if let Err(reason) = outcome {
-            problems.push((key, format!("{key} ({}): {reason}", setting.origin)));
+            problems.push((key, format!("{} ({}): {reason}", without_salt(key), setting.origin)));
         }
     }
     // Debezium's `initial` means "unless there is an offset", and these two settings continue from its offset.
-    let is_debezium = settings.get(keys::SNAPSHOT).is_some_and(|mode| matches!(mode.origin, Origin::Debezium { .. }));
-    if is_debezium && (config.slot_start_lsn.is_some() || config.adopt_slot) {
-        config.source_options.snapshot = SnapshotMode::Never;
+    let is_initial = |key| {
+        settings.get(key).is_some_and(|mode| matches!(mode.origin, Origin::Debezium { .. }) && mode.value == "initial")
+    };
+    if config.slot_start_lsn.is_some() || config.adopt_slot {
+        if is_initial(keys::SNAPSHOT) {
+            config.source_options.snapshot = SnapshotMode::Never;
+        }
+        if is_initial(keys::SNAPSHOT_MODE) {
+            let refused = config.set(keys::SNAPSHOT_MODE, "no_data").err();
+            problems.extend(refused.map(|error| (keys::SNAPSHOT_MODE, error.to_string())));
+        }
     }
     (config, problems)
 }
@@ -106,20 +130,57 @@ fn invalid(config: &ConnectorConfig) -> Vec<String> {
     errors.iter().map(ToString::to_string).collect()
 }
 
-/// Postgres has one set of slot names for all its databases, so two connectors may not have one slot of a server.
-fn shared_slots(plain: Option<&ConnectorConfig>, others: &[NamedConnector]) -> Vec<String> {
-    let mut problems = Vec::new();
-    let mut owners = HashMap::new();
+/// The names that two connectors must not share.
+fn clashes(plain: Option<&ConnectorConfig>, others: &[NamedConnector]) -> Vec<String> {
     let plain = plain.map(|config| ("with the top-level settings", config));
-    for (name, config) in plain.into_iter().chain(others.iter().map(|other| (other.name.as_str(), &other.config))) {
-        let (host, port, slot) = (config.postgres.host(), config.postgres.port(), config.slot.clone());
-        if let Some(owner) = owners.insert((host.clone(), port, slot.clone()), name) {
-            problems.push(format!(
-                "connector {name}: slot {slot} on {host}:{port} is already used by the connector {owner}; give one of them another slot.name"
-            ));
+    let all: Vec<_> =
+        plain.into_iter().chain(others.iter().map(|other| (other.name.as_str(), &other.config))).collect();
+    let mut problems = Vec::new();
+    for (index, (name, config)) in all.iter().enumerate() {
+        for (key, what, is_shared) in exclusive_names(config) {
+            if let Some((owner, _)) = all[..index].iter().rfind(|(_, other)| is_shared(config, other)) {
+                problems.push(format!(
+                    "connector {name}: {what} is already used by the connector {owner}; give one of them another {key}"
+                ));
+            }
         }
     }
     problems
+}
+
+/// Whether two connectors share a name.
+type IsShared = fn(&ConnectorConfig, &ConnectorConfig) -> bool;
+
+/// A connector's names that may clash, each with its key and its description.
+fn exclusive_names(config: &ConnectorConfig) -> [(&'static str, String, IsShared); 4] {
+    fn server(config: &ConnectorConfig) -> (String, u16) {
+        (config.postgres.host(), config.postgres.port())
+    }
+    let (host, port) = server(config);
+    [
+        // PostgreSQL has one set of slot names for all its databases.
+        (keys::SLOT_NAME, format!("slot {} on {host}:{port}", config.slot), |one, other| {
+            (server(one), &one.slot) == (server(other), &other.slot)
+        }),
+        // An outbox's publication omits deletes, and each connector's setup would change the other's.
+        (keys::PUBLICATION_NAME, format!("publication {}", config.publication), |one, other| {
+            (one.capture.is_enabled() || other.capture.is_enabled())
+                && (server(one), one.postgres.database(), &one.publication)
+                    == (server(other), other.postgres.database(), &other.publication)
+        }),
+        // As in Debezium. Changes of tables with the same name would be mixed, and so would transaction records.
+        (keys::TOPIC_PREFIX, format!("the topic prefix {}", config.capture.topic_prefix()), |one, other| {
+            (one.capture.is_enabled() && other.capture.is_enabled())
+                && (&one.bootstrap_servers, one.capture.topic_prefix())
+                    == (&other.bootstrap_servers, other.capture.topic_prefix())
+        }),
+        // Only an outbox's dead letters can be replayed.
+        (keys::DEAD_LETTER_TOPIC, format!("topic {}", config.dead_letter_topic), |one, other| {
+            one.capture.is_enabled() != other.capture.is_enabled()
+                && (&one.bootstrap_servers, &one.dead_letter_topic)
+                    == (&other.bootstrap_servers, &other.dead_letter_topic)
+        }),
+    ]
 }
 
 /// From `postgres.url`, or from Debezium's `database.*`.

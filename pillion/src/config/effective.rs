@@ -7,7 +7,7 @@ use super::keys::{self, Key};
 use super::layers::{Layers, Origin, Said, Setting};
 use super::named;
 use super::problem::ConfigurationError;
-use super::redaction::{HIDDEN, masked};
+use super::redaction::{HIDDEN, masked, without_salt};
 use super::typed::{Configuration, Parts};
 
 /// What is listed of a connector with a name though it does not say it: nothing else it inherits is its own.
@@ -40,12 +40,13 @@ pub(crate) fn effective(layers: Layers) -> Result<Vec<EffectiveSetting>, Configu
         let setting = of_broker.get(key).or(plain.get(key));
         let from_broker = broker_values.iter().find(|(known, _)| *known == key).map(|(_, value)| value.clone());
         let shown = from_broker.or_else(|| shown(key, setting, configuration.connector.as_ref()));
-        let value = shown.or_else(|| default.map(str::to_owned));
+        let applies = !named::is_for_other_kind(key, named::captures_tables(&plain));
+        let value = shown.or_else(|| default.map(str::to_owned)).filter(|_| applies || setting.is_some());
         effective.push(EffectiveSetting { key: key.to_owned(), value, origin: origin_of(setting) });
     }
     let listed = |key: &&str| keys::all().iter().any(|known| known.name == *key);
     for (key, setting) in plain.iter().filter(|(key, _)| !listed(key)) {
-        let (key, value, origin) = ((*key).to_owned(), shown(key, Some(setting), None), setting.origin.clone());
+        let (key, value, origin) = (without_salt(key), shown(key, Some(setting), None), setting.origin.clone());
         effective.push(EffectiveSetting { key, value, origin });
     }
     for NamedConnector { name, config, .. } in &configuration.named_connectors {
@@ -58,7 +59,7 @@ pub(crate) fn effective(layers: Layers) -> Result<Vec<EffectiveSetting>, Configu
             let setting = all.get(key);
             let value = shown(key, setting, Some(config));
             effective.push(EffectiveSetting {
-                key: format!("connector.{name}.{key}"),
+                key: format!("connector.{name}.{}", without_salt(key)),
                 value,
                 origin: origin_of(setting),
             });
@@ -73,8 +74,14 @@ fn origin_of(setting: Option<&Setting>) -> Origin {
 
 /// What was said, without secrets.
 fn shown(key: &str, setting: Option<&Setting>, connector: Option<&ConnectorConfig>) -> Option<String> {
-    // These two may differ from what was given.
+    // These may differ from what was given, or from the table's defaults.
     match (key, connector) {
+        (keys::SLOT_NAME, Some(connector)) => return Some(connector.slot.clone()),
+        (keys::PUBLICATION_NAME, Some(connector)) => return Some(masked(&connector.publication)),
+        (keys::DEAD_LETTER_TOPIC, Some(connector)) => return Some(connector.dead_letter_topic.clone()),
+        (keys::SNAPSHOT_MODE, Some(connector)) if !connector.capture.takes_snapshots() => {
+            return Some("no_data".to_owned());
+        }
         (keys::MESSAGE_PREFIX, Some(connector)) => return Some(masked(&connector.message_prefix)),
         (keys::SNAPSHOT, Some(connector)) if connector.source_options.snapshot == SnapshotMode::Never => {
             return Some("never".to_owned());

@@ -6,6 +6,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
 use super::keys::{self, Part};
 use super::layers::Said;
+use super::redaction::without_salt;
 use super::typed::Parts;
 
 /// Each key that was given, with a digest of its value: some are passwords.
@@ -24,8 +25,8 @@ impl FixedSettings {
         let mut fixed = BTreeSet::new();
         for (prefix, settings) in named.chain([(String::new(), &said.plain)]) {
             for (key, setting) in settings.iter().filter(|(key, _)| is_fixed(key)) {
-                let digest = BuildHasherDefault::<DefaultHasher>::new().hash_one(&setting.value);
-                fixed.insert((format!("{prefix}{key}"), digest));
+                let digest = BuildHasherDefault::<DefaultHasher>::new().hash_one((key, &setting.value));
+                fixed.insert((format!("{prefix}{}", without_salt(key)), digest));
             }
         }
         Self(fixed)

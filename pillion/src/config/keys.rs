@@ -8,6 +8,7 @@
 //! The broker's keys come from its own table; the connector's and pillion's own are listed here, and tests hold them
 //! against what the connector takes and falls back to. Kafka's and Debezium's names where they exist.
 
+mod capture;
 mod connector;
 mod database;
 mod environment;
@@ -22,6 +23,7 @@ use std::sync::{LazyLock, Mutex, PoisonError};
 use pillion_broker::{BrokerConfig, SettingDescription};
 use pillion_cdc::TopicCreation;
 
+pub(super) use capture::mask_of_variable;
 pub(super) use environment::environment_names;
 pub(crate) use environment::{Variable, environment_name, variable, variable_suggestion};
 
@@ -30,7 +32,7 @@ pub(crate) use environment::{Variable, environment_name, variable, variable_sugg
 pub(crate) enum Part {
     /// The broker.
     Broker,
-    /// The outbox connector.
+    /// The connector.
     Connector,
     /// The process, whatever runs in it.
     Process,
@@ -74,6 +76,8 @@ pub(crate) const LISTENERS: &str = "listeners";
 pub(crate) const ADVERTISED_LISTENERS: &str = "advertised.listeners";
 /// The database of the outbox, as `postgresql://user:password@host:port/database`.
 pub(crate) const POSTGRES_URL: &str = "postgres.url";
+/// Whether the connector reads an outbox or captures ordinary tables.
+pub(crate) const CAPTURE: &str = "capture";
 /// Whether the connector makes table, publication and slot when they are missing.
 pub(crate) const AUTO_INIT: &str = "auto.init";
 /// The brokers that the connector publishes to (Kafka's name).
@@ -90,6 +94,12 @@ pub(crate) const CLIENT_ID: &str = "client.id";
 pub(crate) const MESSAGE_PREFIX: &str = "message.prefix";
 /// Whether the rows that exist at the first start are published.
 pub(crate) const SNAPSHOT: &str = "snapshot";
+/// Whether a captured table's existing rows are published (Debezium's name).
+pub(crate) const SNAPSHOT_MODE: &str = "snapshot.mode";
+/// The start of the names of captured tables' topics (Debezium's name).
+pub(crate) const TOPIC_PREFIX: &str = "topic.prefix";
+/// The topic for rows that cannot be published.
+pub(crate) const DEAD_LETTER_TOPIC: &str = "dead.letter.topic";
 /// The database's name, where [`DATABASE_KEYS`] name it.
 pub(crate) const DATABASE_NAME: &str = "database.dbname";
 
@@ -166,7 +176,8 @@ static KEYS: LazyLock<Vec<Key>> = LazyLock::new(|| {
         .chain(broker)
         .chain(security.cloned().map(broker_key))
         .chain(kafka::KEYS.iter().copied());
-    let others = connector::KEYS.iter().chain(database::KEYS).chain(security::KEYS).chain(process::KEYS);
+    let others =
+        connector::KEYS.iter().chain(database::KEYS).chain(security::KEYS).chain(capture::KEYS).chain(process::KEYS);
     own.chain(others.copied()).collect()
 });
 
@@ -178,8 +189,8 @@ pub(crate) fn all() -> &'static [Key] {
 /// The key as it is spelt in the table, and whom it is for.
 pub(crate) fn find(key: &str) -> Option<(&'static str, Part)> {
     let listed = KEYS.iter().find(|known| known.name == key).map(|known| (known.name, known.part));
-    let of_topics = || TopicCreation::is_key(key).then(|| (kept(key), Part::Connector));
-    listed.or_else(of_topics).or_else(|| listeners::base(key).map(|_| (kept(key), Part::Broker)))
+    let open_ended = || (TopicCreation::is_key(key) || capture::is_mask(key)).then(|| (kept(key), Part::Connector));
+    listed.or_else(open_ended).or_else(|| listeners::base(key).map(|_| (kept(key), Part::Broker)))
 }
 
 /// Whether the value of a key must never be shown.

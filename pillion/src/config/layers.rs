@@ -45,8 +45,8 @@ impl fmt::Display for Origin {
             Self::Default => f.write_str("default"),
             Self::File(path) => write!(f, "{}", path.display()),
             Self::Debezium { key, .. } if key.is_empty() => f.write_str("Debezium's default"),
-            Self::Debezium { path, key } => write!(f, "{}: {key}", path.display()),
-            Self::Environment(name) | Self::Flag(name) => f.write_str(name),
+            Self::Debezium { path, key } => write!(f, "{}: {}", path.display(), redaction::without_salt(key)),
+            Self::Environment(name) | Self::Flag(name) => f.write_str(&redaction::without_salt(name)),
         }
     }
 }
@@ -122,7 +122,10 @@ impl Layers {
         for (key, Entry { name, value }) in read.settings {
             match value {
                 Ok(value) => self.add(key, value, Origin::Debezium { path: path.to_owned(), key: name }),
-                Err(reason) => drop(self.unusable.insert(key, located(format!("{name}: {reason}, or override {key}")))),
+                Err(reason) => {
+                    let problem = format!("{name}: {reason}, or override {}", redaction::without_salt(key));
+                    self.unusable.insert(key, located(problem));
+                }
             }
         }
         self.problems.extend(read.problems.into_iter().map(located));
@@ -235,7 +238,7 @@ impl Layers {
         };
         match part {
             Some(part) if !parts.contains(&part) => {
-                let owner = if part == Part::Connector { "the outbox connector" } else { "the broker" };
+                let owner = if part == Part::Connector { "the connector" } else { "the broker" };
                 self.problems.push(format!("{origin}: this setting is for {owner}, which this command does not run"));
             }
             _ => self.add(key, value.trim().to_owned(), origin),
@@ -335,7 +338,8 @@ impl Layers {
 fn set_flag(key: &str, has_value: bool) -> String {
     let is_known =
         keys::find(key).is_some() || named::split(key).is_some_and(|(name, own)| named::find(name, own).is_ok());
-    if is_known || redaction::is_printable_key(key, has_value) { format!("--set {key}") } else { "--set".to_owned() }
+    let is_printable = is_known || redaction::is_printable_key(key, has_value);
+    if is_printable { format!("--set {}", redaction::without_salt(key)) } else { "--set".to_owned() }
 }
 
 /// Whether no message repeats the value of this key. Masking its parts would only alter examples in messages.

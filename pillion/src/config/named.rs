@@ -3,9 +3,12 @@
 //! In a TOML file that is a table `[connector.orders]`, in the environment `PILLION_CONNECTOR_ORDERS_SLOT_NAME`, on
 //! the command line `--set connector.orders.slot.name=…`. Whatever a connector does not say itself it inherits from
 //! the plain keys, whichever layer those come from. Invariant: slot, publication and client id are never inherited,
-//! for two connectors cannot share them.
+//! for two connectors cannot share them. An outbox connector and a table connector do not inherit each other's tables,
+//! dead-letter topic, source mode or specific options.
 
 use std::collections::BTreeMap;
+
+use pillion_cdc::ConnectorConfig;
 
 use super::keys::{self, Part};
 use super::layers::{Origin, Setting, Settings};
@@ -54,6 +57,10 @@ pub(super) fn is_name(name: &str) -> bool {
 /// counts: `PILLION_CONNECTOR_ORDERS_TABLE_INCLUDE_LIST` is not about a connector `orders_table`.
 pub(super) fn variable(name: &str) -> Option<(String, &'static str)> {
     let rest = name.strip_prefix(VARIABLE_PREFIX)?;
+    if let Some(start) = rest.find("_COLUMN_MASK_").or_else(|| rest.find("_COLUMN_TRUNCATE_")) {
+        let (key, _) = keys::find(&keys::mask_of_variable(&rest[start + 1..])?)?;
+        return Some((rest[..start].to_lowercase(), key)).filter(|(connector, _)| is_name(connector));
+    }
     let fitting = keys::environment_names().filter_map(|(variable, key)| {
         let suffix = variable.strip_prefix("PILLION")?;
         let connector = rest.strip_suffix(suffix)?.to_lowercase();
@@ -63,13 +70,29 @@ pub(super) fn variable(name: &str) -> Option<(String, &'static str)> {
     fitting.min_by_key(|(connector, _)| connector.len())
 }
 
+/// Whether these settings have `capture=tables`.
+pub(super) fn captures_tables(settings: &Settings) -> bool {
+    settings.get(keys::CAPTURE).is_some_and(|capture| capture.value.trim().eq_ignore_ascii_case("tables"))
+}
+
+/// Whether a key belongs only to outbox connectors (`has_tables`), or only to table connectors.
+pub(super) fn is_for_other_kind(key: &str, has_tables: bool) -> bool {
+    if has_tables { ConnectorConfig::is_outbox_option(key) } else { ConnectorConfig::is_table_option(key) }
+}
+
 /// Everything that holds for the connector called `name`: the plain keys, and over them what it says itself.
 pub(super) fn inherited(plain: &Settings, name: &str, own: &Settings) -> Settings {
     let mut settings = plain.clone();
+    let has_tables = captures_tables(if own.contains_key(keys::CAPTURE) { own } else { plain });
+    settings.retain(|key, _| !is_for_other_kind(key, has_tables));
+    if has_tables != captures_tables(plain) {
+        settings.retain(|key, _| ![keys::TABLE_INCLUDE_LIST, keys::DEAD_LETTER_TOPIC, "source.mode"].contains(key));
+    }
+    let kind = if has_tables { "tables" } else { "outbox" };
     let default = |value: String| Setting { value, origin: Origin::Default };
     settings.extend([
         (keys::SLOT_NAME, default(format!("pillion_{name}"))),
-        (keys::PUBLICATION_NAME, default(format!("pillion_outbox_{name}"))),
+        (keys::PUBLICATION_NAME, default(format!("pillion_{kind}_{name}"))),
         (keys::CLIENT_ID, default(format!("pillion-cdc-{name}"))),
     ]);
     // An address given in one way replaces one given in the other.

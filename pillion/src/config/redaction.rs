@@ -1,7 +1,8 @@
 //! Keeps secrets and control characters out of messages about the configuration.
 //!
 //! The value of a password key is never put into a message. This module covers secrets in other places: credentials
-//! in a URL, an assignment that became part of another key's value, and a password in the position of a key.
+//! in a URL, an assignment that became part of another key's value, a password in the position of a key, and the
+//! salt in the key of a hash mask.
 
 use super::{kafka, keys};
 
@@ -69,6 +70,17 @@ pub(crate) fn masked(value: &str) -> String {
     Secrets::of([value]).mask(value)
 }
 
+/// A key, or the name of its variable or flag, without the salt that ends the name of a hash mask. The name may be
+/// misspelt, so everything after the word `salt` is hidden, or else everything after `mask.hash`.
+pub(crate) fn without_salt(name: &str) -> String {
+    let dotted = name.to_ascii_lowercase().replace(['_', '-'], ".");
+    let end_of = |word: &str| Some(dotted.find(word)? + word.len()).filter(|end| *end < name.len());
+    match end_of(".salt.").or_else(|| end_of("with.salt")).or_else(|| end_of("mask.hash.")) {
+        Some(end) if dotted.contains("mask") || dotted.contains("hash") => format!("{}{HIDDEN}", &name[..end]),
+        _ => name.to_owned(),
+    }
+}
+
 /// Escapes the characters that do not print.
 pub(crate) fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
@@ -112,7 +124,7 @@ pub(crate) fn mentions_secret(text: &str) -> bool {
 /// the form of a dotted key. A word alone on its line is often the rest of a password.
 pub(crate) fn is_printable_key(key: &str, has_value: bool) -> bool {
     let is_legal = |byte: u8| byte.is_ascii_alphanumeric() || b"._-%\"".contains(&byte);
-    if key.len() > KEY_BYTES_MAX || !key.bytes().all(is_legal) {
+    if key.len() > KEY_BYTES_MAX || !key.bytes().all(is_legal) || without_salt(key) != key {
         return false;
     }
     let is_word = |word: &str| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_lowercase() || byte == b'%');

@@ -2,6 +2,8 @@
 
 use std::fmt::Write as _;
 
+use pillion_cdc::ConnectorConfig;
+
 use crate::config::{self, Key, Part};
 
 /// The text above the tables.
@@ -28,14 +30,20 @@ pub(super) fn document() -> String {
              also the [connector reference](connector.md).",
         ),
     ] {
-        // Writing to a String cannot fail.
-        let _ =
-            write!(page, "\n## {title}\n\n{words}\n\n| Key | Values | Default | Change | Description |\n|-|-|-|-|-|\n");
-        for key in config::keys().iter().filter(|key| key.part == part) {
-            page.push_str(&row(key));
-        }
+        write_section(&mut page, title, words, |key| key.part == part && !ConnectorConfig::is_table_option(key.name));
     }
+    let words = "These apply only to a connector with `capture=tables`, which refuses the outbox's keys: `snapshot`, \
+                 `message.prefix`, those for polling and those of the router. A named connector inherits only the keys of \
+                 its own kind, and `table.include.list` and `dead.letter.topic` only if the top-level `capture` equals its \
+                 own. Table connectors that publish to one cluster need different values of `topic.prefix`.";
+    write_section(&mut page, "Table capture settings", words, |key| ConnectorConfig::is_table_option(key.name));
     page
+}
+
+fn write_section(page: &mut String, title: &str, words: &str, is_listed: impl Fn(&Key) -> bool) {
+    // Writing to a String cannot fail.
+    let _ = write!(page, "\n## {title}\n\n{words}\n\n| Key | Values | Default | Change | Description |\n|-|-|-|-|-|\n");
+    page.extend(config::keys().iter().filter(|key| is_listed(key)).map(row));
 }
 
 fn row(key: &Key) -> String {

@@ -1,21 +1,21 @@
-//! The outbox connector's keys, but for TLS and SASL.
+//! The connector's keys, except those for TLS, SASL and captured tables.
 
 use super::{
-    AUTO_INIT, BOOTSTRAP_SERVERS, CLIENT_ID, Change, DATABASE_NAME, DEFAULT_BOOTSTRAP, Key, POSTGRES_URL,
+    AUTO_INIT, BOOTSTRAP_SERVERS, CAPTURE, CLIENT_ID, Change, DATABASE_NAME, DEFAULT_BOOTSTRAP, Key, POSTGRES_URL,
     PUBLICATION_NAME, Part, SLOT_NAME, TABLE_INCLUDE_LIST,
 };
 
 /// One row without a default; all of them take effect with the next start.
-const fn key(name: &'static str, kind: &'static str, expected: &'static str, purpose: &'static str) -> Key {
+pub(super) const fn key(name: &'static str, kind: &'static str, expected: &'static str, purpose: &'static str) -> Key {
     Key { name, part: Part::Connector, kind, expected, default: None, change: Change::AtStart, purpose }
 }
 
 /// One row with a default.
-const fn with(key: Key, default: &'static str) -> Key {
+pub(super) const fn with(key: Key, default: &'static str) -> Key {
     Key { default: Some(default), ..key }
 }
 
-const SWITCH: &str = "true or false";
+pub(super) const SWITCH: &str = "true or false";
 const COLUMN: &str = "a column name";
 const TOPIC: &str = "a topic name";
 const COUNT: &str = "1 or more, or -1 for the broker's default";
@@ -26,7 +26,16 @@ pub(super) const KEYS: &[Key] = &[
         POSTGRES_URL,
         "password",
         "postgresql://user:password@host:port/database",
-        "the URL of the database that holds the outbox",
+        "the URL of the database that holds the outbox or the captured tables",
+    ),
+    with(
+        key(
+            CAPTURE,
+            "text",
+            "outbox or tables",
+            "whether to publish the rows of an outbox, or the changes of ordinary tables",
+        ),
+        "outbox",
     ),
     key(
         "database.hostname",
@@ -43,7 +52,7 @@ pub(super) const KEYS: &[Key] = &[
             AUTO_INIT,
             "boolean",
             SWITCH,
-            "whether to create the table, publication and slot if they are missing; in production, use `pillion outbox init` instead",
+            "whether to create the outbox table, publication and slot if they are missing; in production, use `pillion outbox init` instead",
         ),
         "false",
     ),
@@ -56,9 +65,22 @@ pub(super) const KEYS: &[Key] = &[
         ),
         DEFAULT_BOOTSTRAP,
     ),
-    with(key(SLOT_NAME, "text", "1 to 63 characters from a-z 0-9 _", "the name of the replication slot"), "pillion"),
     with(
-        key(PUBLICATION_NAME, "text", "1 to 63 bytes", "the name of the publication that contains the outbox tables"),
+        key(
+            SLOT_NAME,
+            "text",
+            "1 to 63 characters from a-z 0-9 _",
+            "the name of the replication slot; default with capture=tables: pillion_tables",
+        ),
+        "pillion",
+    ),
+    with(
+        key(
+            PUBLICATION_NAME,
+            "text",
+            "1 to 63 bytes",
+            "the name of the publication that contains the tables; default with capture=tables: pillion_tables",
+        ),
         "pillion_outbox",
     ),
     with(
@@ -66,7 +88,7 @@ pub(super) const KEYS: &[Key] = &[
             TABLE_INCLUDE_LIST,
             "list",
             "comma-separated [schema.]table names or regular expressions",
-            "the outbox tables",
+            "the outbox tables, or the captured tables, which have no default",
         ),
         "public.outbox",
     ),
@@ -161,7 +183,12 @@ pub(super) const KEYS: &[Key] = &[
         "stop",
     ),
     with(
-        key("dead.letter.topic", "text", TOPIC, "the topic that receives rows with on.error=dead-letter"),
+        key(
+            "dead.letter.topic",
+            "text",
+            TOPIC,
+            "the topic that receives rows with on.error=dead-letter; default with capture=tables: PREFIX.dead-letter",
+        ),
         "outbox.dead-letter",
     ),
     with(
@@ -202,7 +229,7 @@ pub(super) const KEYS: &[Key] = &[
             "snapshot",
             "text",
             "never or initial",
-            "whether to publish the rows that already exist at the first start",
+            "whether to publish the outbox rows that already exist at the first start",
         ),
         "never",
     ),

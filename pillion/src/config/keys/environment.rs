@@ -1,5 +1,6 @@
 //! The keys' names in the environment: `PILLION_NUM_PARTITIONS` for `num.partitions`.
 
+use super::capture::{is_mask, mask_of_variable};
 use super::{BOOTSTRAP_SERVERS, KEYS, LISTENERS, LOG_DIRS, POSTGRES_URL, TABLE_INCLUDE_LIST, find, nearest};
 use crate::config::named;
 
@@ -55,9 +56,13 @@ pub(crate) fn variable(name: &str) -> Variable {
     if let Some(key) = KEYS.iter().find(|key| environment_name(key.name) == name) {
         return Variable::Key(key.name);
     }
+    let unprefixed = name.strip_prefix("PILLION_").unwrap_or_default();
+    if let Some((key, _)) = mask_of_variable(unprefixed).and_then(|key| find(&key)) {
+        return Variable::Key(key);
+    }
     // Group names of capital letters or with hyphens cannot be told here.
-    let spelt = super::listeners::of_variable(name.strip_prefix("PILLION_").unwrap_or_default());
-    if let Some((key, _)) = find(&spelt) {
+    let spelt = super::listeners::of_variable(unprefixed);
+    if let Some((key, _)) = find(&spelt).filter(|(key, _)| !is_mask(key)) {
         return Variable::Key(key);
     }
     match named::variable(name) {

@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use super::{Layers, Origin, Setting};
 use crate::config::kafka::environment::{OWN_DATA_DIRECTORY, Variables};
 use crate::config::keys::{self, ADVERTISED_LISTENERS, KAFKA_ENVIRONMENT, LISTENERS, LOG_DIRS, Variable};
-use crate::config::security;
+use crate::config::{redaction, security};
 
 /// The configuration file of the default command of pillion's image.
 const IMAGE_FILE: &str = "/etc/pillion/pillion.toml";
@@ -100,6 +100,7 @@ impl Layers {
 }
 
 /// A variable's name up to its first illegal character, which a value may follow: `NAME: secret=`.
-fn printable(name: &str) -> &str {
-    name.split(|character: char| !character.is_ascii_alphanumeric() && character != '_').next().unwrap_or_default()
+fn printable(name: &str) -> String {
+    let is_illegal = |character: char| !character.is_ascii_alphanumeric() && character != '_';
+    redaction::without_salt(name.split(is_illegal).next().unwrap_or_default())
 }

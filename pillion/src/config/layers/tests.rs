@@ -60,7 +60,7 @@ fn every_problem_is_reported_with_its_origin() {
             "the environment variable PILLION_NUM_PARTITIONZ is unknown; did you mean PILLION_NUM_PARTITIONS?"
                 .to_owned(),
             "--set node.id: expected key=value".to_owned(),
-            "--set slot.name: this setting is for the outbox connector, which this command does not run".to_owned(),
+            "--set slot.name: this setting is for the connector, which this command does not run".to_owned(),
         ]
     );
 }
