@@ -2,6 +2,9 @@
 //!
 //! The bytes of a key decide its partition, so field order, escapes and number formats all follow Jackson and Java.
 
+#[cfg(test)]
+mod tests;
+
 use std::fmt::{Debug, UpperExp};
 use std::io::Write;
 
@@ -35,9 +38,7 @@ impl JsonEncoder {
     pub(crate) fn new(schema: &Schema, with_schema: bool, decimals: DecimalFormat) -> JsonEncoder {
         let mut prefix = Vec::new();
         if with_schema {
-            prefix.extend_from_slice(b"{\"schema\":");
-            write_schema(schema, None, decimals, &mut prefix);
-            prefix.extend_from_slice(b",\"payload\":");
+            prefix = [b"{\"schema\":", &schema_text(schema, decimals)[..], b",\"payload\":"].concat();
         }
         JsonEncoder { prefix, root: Node::new(schema, decimals) }
     }

@@ -21,13 +21,16 @@ pub(super) struct Decimal {
 
 impl Decimal {
     pub(super) fn numeric(modifier: i32, options: &TypeOptions) -> (Decimal, Schema) {
-        // The modifier is 4 more than the precision in the upper half and the scale in the lower. The JDBC driver reads a
-        // negative scale as unsigned, so -2 becomes 2046; that scale holds the same values.
-        let packed = usize::try_from(modifier).ok().and_then(|modifier| modifier.checked_sub(4));
-        let decimal = Decimal { mode: options.decimal, scale: packed.map(|packed| packed & 0x7FF), is_money: false };
-        match (packed, decimal.mode) {
-            (Some(packed), DecimalMode::Precise) => {
-                (decimal, decimal.schema().with_parameter("connect.decimal.precision", packed >> 16))
+        // The modifier is 4 more than the precision in the upper half and a signed scale in the lowest 11 bits. A negative
+        // scale is published as whole numbers with more digits. Debezium misreads -2 as a scale of 2046.
+        let size = (modifier >= 4).then(|| {
+            let (precision, scale) = ((modifier - 4) >> 16, (modifier - 4) << 21 >> 21);
+            (precision - scale.min(0), usize::try_from(scale).unwrap_or(0))
+        });
+        let decimal = Decimal { mode: options.decimal, scale: size.map(|(_, scale)| scale), is_money: false };
+        match (size, decimal.mode) {
+            (Some((precision, _)), DecimalMode::Precise) => {
+                (decimal, decimal.schema().with_parameter("connect.decimal.precision", precision))
             }
             _ => (decimal, decimal.schema()),
         }

@@ -9,6 +9,8 @@ mod decimal;
 mod defaults;
 mod options;
 mod temporal;
+#[cfg(test)]
+mod tests;
 
 use md5::{Digest, Md5};
 use thiserror::Error;

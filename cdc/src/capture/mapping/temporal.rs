@@ -12,11 +12,13 @@ use crate::router::timestamp::{date_of, days_since_epoch, fraction_micros, micro
 
 const MICROS_PER_SECOND: i64 = 1_000_000;
 const MICROS_PER_DAY: i64 = 86_400 * MICROS_PER_SECOND;
+/// Debezium counts a month of an interval as a twelfth of 365.25 days.
+const SECONDS_PER_MONTH: i64 = 2_629_800;
 
 /// Debezium's stand-ins for `infinity` and `-infinity` in a `timestamp`, in microseconds.
 const INFINITE_MICROS: [i64; 2] = [9_223_372_036_825_200_000, -9_223_372_036_832_400_000];
-/// The same in a `date`: 21 and 22 June of the year -5877611. No PostgreSQL date is that early.
-const INFINITE_DAYS: [i64; 2] = [-2_147_472_692, -2_147_472_691];
+/// The same in a `date`, outside PostgreSQL's range. Debezium's overflow, so that `infinity` is the earliest date.
+const INFINITE_DAYS: [i32; 2] = [i32::MAX, i32::MIN];
 
 /// The form of a time or a timestamp.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -79,17 +81,22 @@ impl Temporal {
     pub(super) fn convert(self, text: &str) -> Result<Value<'_>, Problem> {
         if let Some(sign) = ["infinity", "-infinity"].iter().position(|name| *name == text) {
             return match self {
-                Temporal::Date { .. } => self.value(INFINITE_DAYS[sign], 0),
+                Temporal::Date { is_iso: false } => Ok(Value::Int(INFINITE_DAYS[sign].into())),
                 Temporal::Timestamp(Unit::Nanos) => Ok(Value::Int([i64::MAX, i64::MIN][sign])),
                 Temporal::Timestamp(_) => self.value(0, INFINITE_MICROS[sign]),
-                Temporal::ZonedTimestamp { .. } | Temporal::Interval { is_iso: true } => Ok(text.into()),
+                Temporal::Date { is_iso: true }
+                | Temporal::ZonedTimestamp { .. }
+                | Temporal::Interval { is_iso: true } => Ok(text.into()),
                 Temporal::Interval { is_iso: false } => Err(Problem::IntervalRange),
                 Temporal::Time(_) | Temporal::ZonedTime => Err(Problem::Malformed),
             };
         }
         let parsed = match self {
             Temporal::Interval { is_iso } => return Interval::parse(text).ok_or(Problem::Malformed)?.value(is_iso),
-            Temporal::Time(_) | Temporal::ZonedTime => utc_micros(text).map(|micros| (0, micros)),
+            // The end of the day stays 24:00:00; only an offset moves a time across midnight.
+            Temporal::ZonedTime if text == "24:00:00+00" => return Ok("24:00:00Z".into()),
+            Temporal::ZonedTime => utc_micros(text).map(|micros| (0, micros)),
+            Temporal::Time(_) => micros_of_day(text).map(|micros| (0, micros)),
             _ => days_and_micros(text),
         };
         let (days, micros) = parsed.ok_or(Problem::Malformed)?;
@@ -119,9 +126,8 @@ impl Temporal {
             Temporal::Time(Unit::Nanos) | Temporal::Timestamp(Unit::Nanos) => {
                 count(MICROS_PER_DAY * 1000, of_day * 1000)
             }
-            // The end of the day stays 24:00:00; only an offset moves a time across midnight.
-            Temporal::Time(Unit::Iso) if micros == MICROS_PER_DAY => Ok(iso_text(None, Some(micros), 0)),
-            Temporal::Time(Unit::Iso) | Temporal::ZonedTime => Ok(iso_text(None, Some(of_day), 0)),
+            Temporal::Time(Unit::Iso) => Ok(iso_text(None, Some(micros), 0)),
+            Temporal::ZonedTime => Ok(iso_text(None, Some(of_day), 0)),
             Temporal::Timestamp(Unit::Iso) => Ok(iso_text(Some(day), Some(of_day), 0)),
             Temporal::ZonedTimestamp { fraction_digits } => Ok(iso_text(Some(day), Some(of_day), fraction_digits)),
             Temporal::Interval { is_iso } => Interval::default().value(is_iso),
@@ -232,8 +238,8 @@ impl Interval {
 
     fn value(&self, is_iso: bool) -> Result<Value<'static>, Problem> {
         let Interval { years, months, days, hours, minutes, micros } = *self;
-        let (seconds, fraction) = (micros / MICROS_PER_SECOND, micros % MICROS_PER_SECOND);
         if is_iso {
+            let (seconds, fraction) = (micros / MICROS_PER_SECOND, micros % MICROS_PER_SECOND);
             let mut text = String::with_capacity(32);
             let sign = if micros < 0 { "-" } else { "" };
             let _ = write!(text, "P{years}Y{months}M{days}DT{hours}H{minutes}M{sign}{}", seconds.abs());
@@ -241,10 +247,9 @@ impl Interval {
             text.push('S');
             return Ok(text.into());
         }
-        // Debezium's approximation, in floating point and in its order so that the last digit is the same.
-        let days = (f64::from(years) * 12.0 + f64::from(months)) * (365.25 / 12.0) + f64::from(days);
-        let minutes = (days * 24.0 + hours as f64) * 60.0 + minutes as f64;
-        let total = (minutes * 60.0 + (seconds as f64 + fraction as f64 / 1e6)) * 1e6;
-        if total.abs() < i64::MAX as f64 { Ok(Value::Int(total as i64)) } else { Err(Problem::IntervalRange) }
+        let seconds = (i64::from(years) * 12 + i64::from(months)) * SECONDS_PER_MONTH
+            + ((i64::from(days) * 24 + hours) * 60 + minutes) * 60;
+        let total = i128::from(seconds) * i128::from(MICROS_PER_SECOND) + i128::from(micros);
+        i64::try_from(total).map(Value::Int).map_err(|_| Problem::IntervalRange)
     }
 }
