@@ -23,7 +23,7 @@ use tokio::sync::watch;
 use crate::catalog::{Candidate, CapturedTables, Lookup, Membership, RelationQuery};
 use crate::postgres::pgoutput::DecodeError;
 use crate::postgres::walsender::WalsenderError;
-use crate::postgres::{ControlError, Lsn, ServerIdentity};
+use crate::postgres::{ControlError, Lsn, PostgresUrl, ServerIdentity};
 use crate::preflight::CheckFailure;
 use crate::progress::{Choices, Progress};
 
@@ -98,6 +98,11 @@ pub(crate) trait ReplicationSession: Send {
     /// The session is over.
     fn look_up(&mut self, _relation: RelationQuery) -> impl Future<Output = Result<Lookup, ReplicationError>> + Send {
         async { Ok(Lookup::NotCaptured) }
+    }
+
+    /// The address of the host that the session reads from, if it streams from one.
+    fn url(&self) -> Option<&PostgresUrl> {
+        None
     }
 
     /// With `capture=tables`: the captured tables, which are kept up to date while the session is open.

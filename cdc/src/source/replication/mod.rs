@@ -52,6 +52,7 @@ impl ReplicationSource for PostgresSource {
         // Read only now: whoever had the slot until a moment ago may have moved it, and published newer WAL.
         let slot = slot_position(&control, &self.config).await.map_err(of_control)?;
         let flush_lsn = identity.flush_lsn.max(control.server_lsn().await.map_err(of_control)?);
+        let url = control.url().clone();
         let mut monitor =
             Monitor::new(control, &self.config, Arc::clone(&self.shared), stream.control(), walsender_pid);
         // Before anything is confirmed, which must not happen as a synchronous standby.
@@ -59,7 +60,7 @@ impl ReplicationSource for PostgresSource {
         let _ = monitor.check().await;
         self.has_opened = true;
         self.config.status.set_confirmed(slot.confirmed);
-        let session = PostgresSession::new(stream, Watchdog::start(monitor), slot.confirmed, has_message_lock);
+        let session = PostgresSession::new(stream, Watchdog::start(monitor), url, slot.confirmed, has_message_lock);
         Ok((ServerIdentity { slot, flush_lsn, ..identity }, session))
     }
 
@@ -138,7 +139,7 @@ impl PostgresSource {
         }
         in_time(walsender.use_charset(charset)).await?;
         let position = resume.map_or(Lsn::ZERO, |resume| resume.position(&identity));
-        let decoding = Decoding { row_bytes_max: *row_bytes_max, keeps_changes: false };
+        let decoding = Decoding { row_bytes_max: *row_bytes_max, keeps_changes: self.config.capture.is_enabled() };
         let stream = in_time(walsender.stream((slot, publication), position, decoding)).await?;
         Ok(Started { identity, stream, walsender_pid, has_message_lock: is_true(2) })
     }

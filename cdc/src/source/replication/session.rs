@@ -6,9 +6,9 @@ use tokio::time::Instant;
 
 use super::watchdog::Watchdog;
 use crate::catalog::{Candidate, Membership};
-use crate::postgres::Lsn;
 use crate::postgres::pgoutput::Message;
 use crate::postgres::walsender::{StreamControl, WalStream};
+use crate::postgres::{Lsn, PostgresUrl};
 use crate::progress::Progress;
 use crate::source::{ReplicationError, ReplicationEvent, ReplicationSession};
 
@@ -20,6 +20,7 @@ pub(crate) struct PostgresSession {
     stream: WalStream,
     control: StreamControl,
     watchdog: Watchdog,
+    url: PostgresUrl,
     opened: Instant,
     /// The slot's position when the session took it.
     slot_lsn: Lsn,
@@ -32,11 +33,18 @@ pub(crate) struct PostgresSession {
 }
 
 impl PostgresSession {
-    pub(super) fn new(stream: WalStream, watchdog: Watchdog, slot_lsn: Lsn, has_message_lock: bool) -> PostgresSession {
+    pub(super) fn new(
+        stream: WalStream,
+        watchdog: Watchdog,
+        url: PostgresUrl,
+        slot_lsn: Lsn,
+        has_message_lock: bool,
+    ) -> PostgresSession {
         PostgresSession {
             control: stream.control(),
             stream,
             watchdog,
+            url,
             opened: Instant::now(),
             slot_lsn,
             has_message_lock,
@@ -50,7 +58,9 @@ impl PostgresSession {
     fn noted(&mut self, (position, event): (Lsn, ReplicationEvent)) -> ReplicationEvent {
         // A transaction's beginning has the position of its first row, and its end perhaps that of another's row.
         match event {
-            ReplicationEvent::Message(Message::Begin { .. }) => self.in_transaction = true,
+            ReplicationEvent::Message(Message::Begin { .. }) => {
+                (self.in_transaction, self.message_lsn) = (true, position)
+            }
             ReplicationEvent::Message(Message::Commit { .. }) => self.in_transaction = false,
             ReplicationEvent::KeepAlive { .. } => {}
             _ => self.message_lsn = position,
@@ -78,6 +88,10 @@ impl ReplicationSession for PostgresSession {
         }
         // If the other connector has gone, a new session gets the lock.
         self.watchdog.message_publisher().await?.map(Some).ok_or(ReplicationError::Restart)
+    }
+
+    fn url(&self) -> Option<&PostgresUrl> {
+        Some(&self.url)
     }
 
     async fn lost(&mut self) -> ReplicationError {
