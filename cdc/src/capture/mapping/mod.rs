@@ -61,16 +61,15 @@ pub(crate) struct ColumnMapper {
 }
 
 impl ColumnMapper {
-    /// `details` may be newer than `column`. If they are missing or describe another type, the field is optional and has
-    /// no default.
+    /// Without `details` the field is optional and has no default. They apply even if the column has been retyped since
+    /// `column` was described: otherwise the key bytes of rows that are still to be published would change, and with them
+    /// the partition.
     pub(crate) fn new(
         column: &Column,
         details: Option<&ColumnDetails>,
         types: &TypeCatalog,
         options: &TypeOptions,
     ) -> ColumnMapper {
-        let details =
-            details.filter(|found| (found.type_id, found.type_modifier) == (column.type_id, column.type_modifier));
         let (codec, mut schema) = codec::resolve(column.type_id, column.type_modifier, types, options);
         schema.is_optional = details.is_none_or(|details| details.is_nullable);
         if let Some(expression) = details.and_then(|details| details.default.as_deref())

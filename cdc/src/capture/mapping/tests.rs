@@ -319,11 +319,13 @@ fn required_columns_have_zeros_and_placeholders() {
 }
 
 #[test]
-fn a_column_that_has_changed_type_since_is_optional_without_a_default() {
+fn a_column_keeps_its_schema_when_the_catalog_has_a_newer_type() {
     let column = Column { name: "c".into(), type_id: type_id("int4"), type_modifier: -1 };
     let newer =
         ColumnDetails { type_id: type_id("int8"), type_modifier: -1, default: Some("1".into()), ..Default::default() };
     let mapper = ColumnMapper::new(&column, Some(&newer), &catalog(), &TypeOptions::default());
+    assert_eq!(*mapper.schema(), Schema::new(Kind::Int32).with_default(Value::Int(1)));
+    let mapper = ColumnMapper::new(&column, None, &catalog(), &TypeOptions::default());
     assert_eq!(*mapper.schema(), Schema::new(Kind::Int32).optional());
     assert_eq!(mapper.zero(), Value::Null);
 }
