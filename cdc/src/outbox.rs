@@ -17,5 +17,6 @@ pub use crate::admin::row_time::NoRowTime;
 pub use crate::catalog::Source;
 pub use crate::publish::inspection::ClusterHealth;
 pub use crate::setup::{
-    Interval, Setup, SetupInspection, apply, apply_inbox, inbox_statements, init_sql, init_statements, inspect,
+    Interval, Setup, SetupInspection, apply, apply_capture, apply_inbox, inbox_statements, init_sql, init_statements,
+    inspect,
 };

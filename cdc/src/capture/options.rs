@@ -313,7 +313,7 @@ impl CaptureOptions {
     }
 
     /// Whether `skipped.operations` contains the operation with this letter.
-    pub(super) fn skips(&self, operation: &str) -> bool {
+    pub(crate) fn skips(&self, operation: &str) -> bool {
         self.skipped.contains(operation)
     }
 
@@ -324,6 +324,17 @@ impl CaptureOptions {
 
     pub(crate) fn has_transaction_metadata(&self) -> bool {
         self.has_transaction_metadata
+    }
+
+    /// Whether `unavailable.value.mode` is `reselect`.
+    pub(crate) fn reselects(&self) -> bool {
+        self.reselects
+    }
+
+    /// Whether a column is masked, truncated or left out.
+    pub(crate) fn hides(&self, table: &TableName, column: &str) -> bool {
+        let column = qualified(table, column);
+        !self.columns.allows(&column) || self.masks.rule(&column).is_some()
     }
 
     pub(crate) fn uses_avro(&self) -> bool {

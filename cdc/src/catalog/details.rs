@@ -62,11 +62,17 @@ pub(crate) struct ColumnDetails {
 const TABLES: &str = "select c.oid, n.nspname::text, c.relname::text, c.relreplident::text
     from pg_class c join pg_namespace n on n.oid = c.relnamespace where c.oid = any($1::oid[])";
 
-/// `pg_get_expr` locks the relation that it is given. A default refers to no column, so it needs none.
-const COLUMNS: &str = "select a.attrelid, a.attname::text, a.atttypid, a.atttypmod, not (a.attnotnull or t.typnotnull),
+/// `pg_get_expr` locks the relation that it is given. A default refers to no column, so it needs none. Constants are
+/// printed in the stream's format; the settings end with the transaction.
+const COLUMNS: &str = "with settings as materialized (
+        select set_config('datestyle', 'ISO', true), set_config('intervalstyle', 'postgres', true),
+            set_config('timezone', 'UTC', true), set_config('bytea_output', 'hex', true),
+            set_config('extra_float_digits', '1', true), set_config('standard_conforming_strings', 'on', true)
+    )
+    select a.attrelid, a.attname::text, a.atttypid, a.atttypmod, not (a.attnotnull or t.typnotnull),
         case when a.attgenerated = '' then pg_get_expr(d.adbin, 0) end, a.attgenerated <> '', a.attgenerated = 'v',
         a.attnum
-    from pg_attribute a join pg_type t on t.oid = a.atttypid
+    from settings, pg_attribute a join pg_type t on t.oid = a.atttypid
     left join pg_attrdef d on d.adrelid = a.attrelid and d.adnum = a.attnum
     where a.attrelid = any($1::oid[]) and a.attnum > 0 and not a.attisdropped order by a.attrelid, a.attnum";
 
@@ -88,17 +94,19 @@ impl TableDetails {
 
     /// Reads one table with its types; `None` if it does not exist.
     pub(crate) async fn load(client: &Client, oid: u32) -> Result<Option<TableDetails>, ControlError> {
-        let Some(mut table) = TableDetails::load_all(client, [oid]).await?.remove(&oid) else { return Ok(None) };
+        let Some(mut table) = TableDetails::load_all(client, [oid], [oid]).await?.remove(&oid) else { return Ok(None) };
         table.types = Arc::new(TypeCatalog::load(client, table.columns.iter().map(|column| column.type_id)).await?);
         Ok(Some(table))
     }
 
-    /// Reads the tables that exist, without their types.
+    /// Reads the tables that exist, without their types. Columns are read only for `with_columns`, because a table may
+    /// have thousands of partitions that repeat them.
     pub(super) async fn load_all(
         client: &Client,
         oids: impl IntoIterator<Item = u32>,
+        with_columns: impl IntoIterator<Item = u32>,
     ) -> Result<BTreeMap<u32, TableDetails>, ControlError> {
-        let (oids, mut tables) = (array(oids), BTreeMap::new());
+        let (oids, with_columns, mut tables) = (array(oids), array(with_columns), BTreeMap::new());
         for row in client.query(TABLES, &[&oids]).await? {
             let identity = match row.try_get(3)? {
                 "n" => Identity::Nothing,
@@ -123,7 +131,7 @@ impl TableDetails {
             }
             table.unique_indexes.push(UniqueIndex { name: row.try_get(1)?, columns, is_deferrable, is_identity });
         }
-        for row in client.query(COLUMNS, &[&oids]).await? {
+        for row in client.query(COLUMNS, &[&with_columns]).await? {
             let Some(table) = tables.get_mut(&row.try_get(0)?) else { continue };
             table.columns.push(ColumnDetails {
                 name: row.try_get(1)?,
@@ -143,11 +151,8 @@ impl TableDetails {
         self.columns.iter().find(|column| column.name == name)
     }
 
-    /// The columns that the old row of an update or delete contains; `None` without a usable replica identity.
-    pub(crate) fn identity_columns(&self) -> Option<Vec<String>> {
-        match self.identity {
-            Identity::Full => Some(self.columns.iter().map(|column| column.name.clone()).collect()),
-            _ => self.unique_indexes.iter().find(|index| index.is_identity).map(|index| index.columns.clone()),
-        }
+    /// The index that is the replica identity, if there is a usable one.
+    pub(crate) fn identity_index(&self) -> Option<&UniqueIndex> {
+        self.unique_indexes.iter().find(|index| index.is_identity)
     }
 }

@@ -12,7 +12,7 @@ use crate::postgres::quoting::array;
 use crate::postgres::{Client, ControlError, TableName};
 
 /// Most OIDs of former members that are remembered.
-const REMEMBERED_MAX: usize = 100_000;
+pub(super) const REMEMBERED_MAX: usize = 100_000;
 /// Delay between checks whether a decoded transaction has become visible.
 const VISIBILITY_DELAY: Duration = Duration::from_millis(10);
 
@@ -61,7 +61,7 @@ const LINEAGE: &str = "with recursive up (oid, depth) as (
     order by up.depth";
 
 /// Whether one of the tables `$1` was created, renamed or moved by transaction `$2` or a later one.
-const NAMED_SINCE: &str = "select exists (select from pg_class c join pg_type t on t.oid = c.reltype
+pub(super) const NAMED_SINCE: &str = "select exists (select from pg_class c join pg_type t on t.oid = c.reltype
     where c.oid = any($1::oid[]) and age(t.xmin) between 0 and age($2::xid))";
 
 /// The outbox tables of a running connector, and the relations that have belonged to them since it started.
@@ -166,7 +166,7 @@ fn infer(catalog: &Catalog, candidate: &Candidate, lineage: &[Ancestor], is_outb
 
 /// A commit can be decoded before other sessions see it, for example while it waits for a synchronous standby. Until
 /// then the catalogs do not show a table that it created or attached.
-async fn until_visible(client: &Client, transaction_id: u32) -> Result<(), ControlError> {
+pub(super) async fn until_visible(client: &Client, transaction_id: u32) -> Result<(), ControlError> {
     let query = "select from pg_locks where locktype = 'transactionid' and granted and transactionid = $1::xid
         and mode = 'ExclusiveLock'";
     while !client.query(query, &[&transaction_id.to_string()]).await?.is_empty() {

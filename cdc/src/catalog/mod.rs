@@ -1,4 +1,4 @@
-//! The outbox tables as PostgreSQL's catalogs describe them: OIDs, descendants, and what the publication sends of each.
+//! The outbox tables and captured tables as PostgreSQL's catalogs describe them: OIDs, descendants, and what the publication sends of each.
 //!
 //! The stream, snapshots, polling, republish, prune, audit and the checks all use this one description, so they agree on
 //! which rows and columns belong to the outbox. It is read from the catalogs directly: `pg_publication_tables` and
@@ -7,9 +7,11 @@
 mod captured;
 mod columns;
 mod details;
+mod lookup;
 mod membership;
 mod publication;
 mod selector;
+mod table_set;
 mod type_catalog;
 
 use tokio_postgres::Row;
@@ -21,9 +23,11 @@ use crate::postgres::{Client, ControlError, TableName};
 pub(crate) use captured::{CapturedTable, CapturedTables, Lookup, RelationQuery};
 pub(crate) use columns::{Attribute, builtin_type_id};
 pub(crate) use details::{ColumnDetails, Identity, TableDetails, UniqueIndex};
+pub(crate) use lookup::TableTracker;
 pub(crate) use membership::{Candidate, Membership, Tracker};
 pub(crate) use publication::{Publication, Published};
 pub(crate) use selector::{Selector, compile_pattern};
+pub(crate) use table_set::{TableSet, attached};
 pub(crate) use type_catalog::{TypeCatalog, TypeDetails, TypeKind};
 
 /// Where the connector's rows come from.
@@ -73,35 +77,48 @@ pub(crate) struct Member {
     pub(crate) is_readable: bool,
     /// Whether row-level security may hide rows from the role.
     pub(crate) hides_rows: bool,
+    /// `relfilenode`, which changes when the relation is truncated or rewritten.
+    file: u32,
     /// Whether it also descends from an earlier outbox table, which reads its rows.
     pub(crate) is_duplicate: bool,
     /// `None` if the publication does not cover it.
     pub(crate) published: Option<Published>,
 }
 
-/// Each selected table with its descendants. A policy hides no row if it applies to the role and is `USING (true)`.
-const MEMBERS: &str = "with recursive tree (root, oid) as (
-        select oid, oid from unnest($1::oid[]) oid
-        union select tree.root, i.inhrelid from tree join pg_inherits i on i.inhparent = tree.oid
-    )
-    select tree.root, c.oid, n.nspname::text, c.relname::text, c.relkind = 'p',
-        c.relkind = 'p' or (c.relkind = 'r' and c.relpersistence = 'p'), c.relhassubclass, path.oids, path.schemas,
-        coalesce(has_schema_privilege(n.oid, 'USAGE') and has_table_privilege(c.oid, 'SELECT'), false),
-        row_security_active(c.oid) and not (
-            select coalesce(bool_or(polpermissive and is_true) and bool_and(polpermissive or is_true), false)
-            from (select polpermissive, coalesce(pg_get_expr(polqual, polrelid) = 'true', not polpermissive) as is_true
-                  from pg_policy where polrelid = c.oid and polcmd in ('r', '*') and exists (
-                      select from unnest(polroles) r where case r when 0 then true else pg_has_role(r, 'usage') end)) p)
-    from tree join pg_class c on c.oid = tree.oid join pg_namespace n on n.oid = c.relnamespace,
-    lateral (
-        with recursive up (oid, schema, is_partition, depth) as (
-            select c.oid, c.relnamespace, c.relispartition, 0
-            union all select p.oid, p.relnamespace, p.relispartition, up.depth + 1
-            from up join pg_inherits i on i.inhrelid = up.oid join pg_class p on p.oid = i.inhparent where up.is_partition
+/// An SQL condition: whether row-level security may hide rows of the `pg_class` row `c` from the role. A policy hides no
+/// row if it applies to the role and is `USING (true)`.
+pub(crate) const HIDES_ROWS: &str = "(row_security_active(c.oid) and not (
+    select coalesce(bool_or(polpermissive and is_true) and bool_and(polpermissive or is_true), false)
+    from (select polpermissive, coalesce(pg_get_expr(polqual, polrelid) = 'true', not polpermissive) as is_true
+          from pg_policy where polrelid = c.oid and polcmd in ('r', '*') and exists (
+              select from unnest(polroles) r where case r when 0 then true else pg_has_role(r, 'usage') end)) p))";
+
+/// Each of the tables `selected` with its descendants, as pairs of the selected table's OID and the member.
+async fn load_members(client: &Client, selected: &[u32]) -> Result<Vec<(u32, Member)>, ControlError> {
+    let query = format!(
+        "with recursive tree (root, oid) as (
+            select oid, oid from unnest($1::oid[]) oid
+            union select tree.root, i.inhrelid from tree join pg_inherits i on i.inhparent = tree.oid
         )
-        select array_agg(oid order by depth) as oids, array_agg(schema order by depth) as schemas from up
-    ) path
-    where c.relpersistence <> 't' order by c.oid <> tree.root, c.oid";
+        select tree.root, c.oid, n.nspname::text, c.relname::text, c.relkind = 'p',
+            c.relkind = 'p' or (c.relkind = 'r' and c.relpersistence = 'p'), c.relhassubclass, path.oids, path.schemas,
+            coalesce(has_schema_privilege(n.oid, 'USAGE') and has_table_privilege(c.oid, 'SELECT'), false), {HIDES_ROWS},
+            c.relfilenode
+        from tree join pg_class c on c.oid = tree.oid join pg_namespace n on n.oid = c.relnamespace,
+        lateral (
+            with recursive up (oid, schema, is_partition, depth) as (
+                select c.oid, c.relnamespace, c.relispartition, 0
+                union all select p.oid, p.relnamespace, p.relispartition, up.depth + 1
+                from up join pg_inherits i on i.inhrelid = up.oid join pg_class p on p.oid = i.inhparent
+                where up.is_partition
+            )
+            select array_agg(oid order by depth) as oids, array_agg(schema order by depth) as schemas from up
+        ) path
+        where c.relpersistence <> 't' order by c.oid <> tree.root, c.oid"
+    );
+    let rows = client.query(&query, &[&array(selected.iter().copied())]).await?;
+    Ok(rows.iter().map(member).collect::<Result<_, _>>()?)
+}
 
 impl Catalog {
     /// Reads the description, as of the client's transaction if it is in one.
@@ -111,8 +128,7 @@ impl Catalog {
         publication: &str,
     ) -> Result<Catalog, ControlError> {
         let (selected, unmatched) = selector.resolve(client).await?;
-        let rows = client.query(MEMBERS, &[&array(selected.iter().copied())]).await?;
-        let mut members = rows.iter().map(member).collect::<Result<Vec<_>, _>>()?;
+        let mut members = load_members(client, &selected).await?;
         let mut tables: Vec<OutboxTable> = Vec::with_capacity(selected.len());
         let is_descendant = |oid: &u32| members.iter().any(|(root, member)| member.oid == *oid && root != oid);
         let roots: Vec<u32> = selected.into_iter().filter(|oid| !is_descendant(oid)).collect();
@@ -140,7 +156,7 @@ impl Catalog {
     }
 }
 
-/// A row of [`MEMBERS`]: the selected table's OID, and the member.
+/// A row of [`load_members`]: the selected table's OID, and the member.
 fn member(row: &Row) -> Result<(u32, Member), tokio_postgres::Error> {
     let (oids, schemas): (Vec<u32>, Vec<u32>) = (row.try_get(7)?, row.try_get(8)?);
     let member = Member {
@@ -152,6 +168,7 @@ fn member(row: &Row) -> Result<(u32, Member), tokio_postgres::Error> {
         partition_path: oids.into_iter().zip(schemas).collect(),
         is_readable: row.try_get(9)?,
         hides_rows: row.try_get(10)?,
+        file: row.try_get(11)?,
         is_duplicate: false,
         published: None,
     };

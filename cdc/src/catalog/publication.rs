@@ -10,6 +10,13 @@ use crate::postgres::{Client, ControlError};
 #[derive(Debug, Clone)]
 pub(crate) struct Publication {
     pub(crate) publishes_inserts: bool,
+    pub(crate) publishes_updates: bool,
+    pub(crate) publishes_deletes: bool,
+    pub(crate) publishes_truncates: bool,
+    /// `publish_via_partition_root`.
+    pub(crate) is_via_root: bool,
+    /// `publish_generated_columns = stored`.
+    pub(crate) sends_generated: bool,
     /// Whether it lists the outbox's tables and covers nothing else.
     pub(super) is_dedicated: bool,
 }
@@ -21,8 +28,12 @@ pub(crate) struct Published {
     pub(crate) sent_as: u32,
     /// The row filter, as SQL.
     pub(crate) filter: Option<String>,
+    /// The columns that the row filter refers to.
+    pub(crate) filter_columns: Vec<String>,
+    /// The OID of the row in `pg_publication_rel` that covers it, or 0.
+    pub(crate) entry: u32,
     /// The column list.
-    columns: Option<Vec<String>>,
+    pub(crate) columns: Option<Vec<String>>,
     /// `publish_generated_columns = stored`.
     sends_generated: bool,
     /// The transaction (`xid`) that added the relation to the publication, if it is listed by name.
@@ -54,7 +65,8 @@ impl Rules {
         let (sent_as, schema) = if self.via_root { topmost } else { path.first()? };
         // FOR ALL TABLES and FOR TABLES IN SCHEMA override a row filter.
         let listed = self.listed.get(sent_as).filter(|_| !is_implicit(schema)).cloned().unwrap_or_default();
-        Some(Published { sent_as: *sent_as, sends_generated: self.sends_generated, ..listed })
+        let entry = self.listed.get(&topmost.0).map_or(0, |listed| listed.entry);
+        Some(Published { sent_as: *sent_as, entry, sends_generated: self.sends_generated, ..listed })
     }
 }
 
@@ -67,7 +79,8 @@ pub(super) async fn load(
     // Through JSON, because `pubgencols` exists only from PostgreSQL 18.
     let query = "select oid, pubinsert, puballtables, pubviaroot, coalesce(to_jsonb(p)->>'pubgencols' = 's', false),
             current_setting('server_version_num')::int >= 150000,
-            array(select prrelid from pg_publication_rel where prpubid = p.oid limit 100000)
+            array(select prrelid from pg_publication_rel where prpubid = p.oid limit 100000),
+            pubupdate, pubdelete, pubtruncate
         from pg_publication p where pubname = $1";
     let Some(row) = client.query_opt(query, &[&name]).await? else { return Ok(None) };
     let (oid, has_filters) = (row.try_get::<_, u32>(0)?.to_string(), row.try_get::<_, bool>(5)?);
@@ -91,7 +104,15 @@ pub(super) async fn load(
         member.published = rules.of(member);
     }
     let is_dedicated = lists_only_own && !rules.all_tables && rules.schemas.is_empty();
-    Ok(Some(Publication { publishes_inserts: row.try_get(1)?, is_dedicated }))
+    Ok(Some(Publication {
+        publishes_inserts: row.try_get(1)?,
+        publishes_updates: row.try_get(7)?,
+        publishes_deletes: row.try_get(8)?,
+        publishes_truncates: row.try_get(9)?,
+        is_via_root: rules.via_root,
+        sends_generated: rules.sends_generated,
+        is_dedicated,
+    }))
 }
 
 /// The publication's entries for the relations `oids`. Row filters and column lists exist from PostgreSQL 15.
@@ -104,17 +125,20 @@ async fn listed(
     let restrictions = match has_filters {
         true => {
             "pg_get_expr(prqual, prrelid),
-            (select array_agg(attname::text) from pg_attribute where attrelid = prrelid and attnum = any(prattrs))"
+            (select array_agg(attname::text) from pg_attribute where attrelid = prrelid and attnum = any(prattrs)),
+            array(select attname::text from pg_attribute
+                  where attrelid = prrelid and attnum > 0 and prqual::text like '%:varattno ' || attnum || ' %')"
         }
-        false => "null::text, null::text[]",
+        false => "null::text, null::text[], '{}'::text[]",
     };
     let query = format!(
-        "select prrelid, {restrictions}, case when age(r.xmin) >= 0 then r.xmin::text::int8 end
+        "select prrelid, {restrictions}, case when age(r.xmin) >= 0 then r.xmin::text::int8 end, r.oid
         from pg_publication_rel r where prpubid = $1::oid and prrelid = any($2::oid[])"
     );
     let entry = |row: &tokio_postgres::Row| {
-        let (filter, columns, added_by) = (row.try_get(1)?, row.try_get(2)?, row.try_get(3)?);
-        Ok((row.try_get(0)?, Published { filter, columns, added_by, ..Published::default() }))
+        let (filter, columns, filter_columns) = (row.try_get(1)?, row.try_get(2)?, row.try_get(3)?);
+        let (added_by, entry) = (row.try_get(4)?, row.try_get(5)?);
+        Ok((row.try_get(0)?, Published { filter, filter_columns, entry, columns, added_by, ..Published::default() }))
     };
     client.query(&query, &[&publication, &oids]).await?.iter().map(entry).collect()
 }

@@ -4,7 +4,7 @@ use futures_util::StreamExt;
 use regex_lite::{Regex, RegexBuilder};
 use tokio_postgres::SimpleQueryMessage;
 
-use crate::postgres::quoting::array;
+use crate::postgres::quoting::{array, literal};
 use crate::postgres::{Client, ControlError, TableName};
 
 /// Tables that can be an outbox: ordinary or partitioned, and not temporary or a system catalog.
@@ -47,7 +47,7 @@ impl Entry {
         let mut found = tables(client.query(&by_name, &[&self.name.schema, &self.name.name]).await?)?;
         let was_exact = std::mem::replace(&mut self.is_exact, !found.is_empty());
         if found.is_empty() && !was_exact {
-            found = self.search(client).await?;
+            found = search(client, |table| self.matches(table)).await?;
         }
         if found.is_empty() && !self.selected.is_empty() {
             let oids = array(self.selected.iter().map(|(oid, _)| *oid));
@@ -64,21 +64,6 @@ impl Entry {
         }
         self.selected = found;
         Ok(())
-    }
-
-    /// Streams the database's table names, of which there may be very many.
-    async fn search(&self, client: &Client) -> Result<Vec<(u32, TableName)>, ControlError> {
-        let mut messages = std::pin::pin!(client.simple_query_raw(&format!("{TABLES} order by 2, 3")).await?);
-        let mut found = Vec::new();
-        while let Some(message) = messages.next().await {
-            let SimpleQueryMessage::Row(row) = message? else { continue };
-            let text = |index: usize| row.get(index).unwrap_or_default().to_owned();
-            let table = TableName { schema: text(1), name: text(2) };
-            if self.matches(&table) {
-                found.push((text(0).parse().map_err(|_| ControlError::Answer(text(0)))?, table));
-            }
-        }
-        Ok(found)
     }
 }
 
@@ -114,6 +99,44 @@ impl Selector {
         }
         Ok((oids, unmatched))
     }
+
+    /// As [`resolve`](Self::resolve), for hundreds of entries: it takes at most two queries, and follows no rename. An
+    /// entry that has named a table never becomes a regular expression.
+    pub(super) async fn resolve_at_once(
+        &mut self,
+        client: &Client,
+        is_excluded: impl Fn(&TableName) -> bool,
+    ) -> Result<(Vec<(u32, TableName)>, Vec<TableName>), ControlError> {
+        let row = |entry: &Entry| format!(", ({}, {})", literal(&entry.name.schema), literal(&entry.name.name));
+        let names: String = self.entries.iter().map(row).collect();
+        let by_name = format!("{TABLES} and (n.nspname::text, c.relname::text) in (values ('', ''){names})");
+        let mut found = tables(client.query(&by_name, &[]).await?)?;
+        for entry in &mut self.entries {
+            entry.is_exact |= found.iter().any(|(_, table)| *table == entry.name);
+        }
+        if self.entries.iter().any(|entry| !entry.is_exact) {
+            found = search(client, |table| self.matches(table)).await?;
+        }
+        found.retain(|(_, table)| !is_excluded(table));
+        let unmatched = self.entries.iter().filter(|entry| !found.iter().any(|(_, table)| entry.matches(table)));
+        let unmatched = unmatched.map(|entry| entry.name.clone()).collect();
+        Ok((found, unmatched))
+    }
+}
+
+/// Streams the database's table names, of which there may be very many.
+async fn search(client: &Client, matches: impl Fn(&TableName) -> bool) -> Result<Vec<(u32, TableName)>, ControlError> {
+    let mut messages = std::pin::pin!(client.simple_query_raw(&format!("{TABLES} order by 2, 3")).await?);
+    let mut found = Vec::new();
+    while let Some(message) = messages.next().await {
+        let SimpleQueryMessage::Row(row) = message? else { continue };
+        let text = |index: usize| row.get(index).unwrap_or_default().to_owned();
+        let table = TableName { schema: text(1), name: text(2) };
+        if matches(&table) {
+            found.push((text(0).parse().map_err(|_| ControlError::Answer(text(0)))?, table));
+        }
+    }
+    Ok(found)
 }
 
 fn tables(rows: Vec<tokio_postgres::Row>) -> Result<Vec<(u32, TableName)>, ControlError> {

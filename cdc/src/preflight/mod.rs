@@ -3,9 +3,11 @@
 //! The connector runs these checks before each session, so that it stops with the reason rather than with Postgres'
 //! message. `pillion doctor` runs the same checks, and more.
 
+pub(crate) mod captured;
 pub(crate) mod columns;
 pub(crate) mod failover;
 mod failure;
+mod identity;
 mod publication;
 pub(crate) mod server;
 pub(crate) mod slot;

@@ -1,11 +1,11 @@
 //! Checks, before `outbox init` changes anything, that the server and the role allow every step.
 
-use super::Setup;
-use crate::catalog::Catalog;
+use super::{Setup, capture, statements};
+use crate::catalog::{Catalog, TableSet};
 use crate::config::{ConnectorConfig, SnapshotMode};
 use crate::postgres::quoting::identifier;
 use crate::postgres::{Client, Control, ControlError, TableName};
-use crate::preflight::{CheckFailure, server, slot_state};
+use crate::preflight::{CheckFailure, captured, server, slot_state};
 
 /// What [`apply`](super::apply) would find in a database.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -15,6 +15,11 @@ pub struct SetupInspection {
     pub objects: Vec<(String, bool)>,
     /// The reasons why it would fail, each with its fix.
     pub problems: Vec<String>,
+    /// With `capture=tables`: the reasons why the tables must not be published as they are, each with its fix.
+    pub refusals: Vec<String>,
+    /// With `capture=tables`: the statements that create what is missing, to be run one by one in one session. There are
+    /// none if a table is refused.
+    pub statements: Vec<String>,
 }
 
 /// Checks `wal_level`, free slots and the privileges for the objects that are missing. Changes nothing.
@@ -35,6 +40,11 @@ pub async fn inspect(config: &ConnectorConfig, setup: &Setup) -> Result<SetupIns
         failures.retain(|failure| !matches!(failure, CheckFailure::NoFreeSender { .. }));
         inspector.found.problems.extend(failures.iter().map(ToString::to_string));
     }
+    if config.capture.is_enabled() {
+        let tables = captured::load(client, config).await?;
+        let found = inspect_capture(&control, config, &tables, setup.role.as_deref()).await?;
+        return Ok(SetupInspection { problems: [inspector.found.problems, found.problems].concat(), ..found });
+    }
     let catalog = Catalog::of(client, &config.tables, &config.publication).await?;
     inspector.found.objects.extend(catalog.tables.iter().map(|table| (format!("table {}", table.name()), true)));
     for table in catalog.unmatched.iter().filter(|entry| !entry.is_pattern()) {
@@ -49,6 +59,34 @@ pub async fn inspect(config: &ConnectorConfig, setup: &Setup) -> Result<SetupIns
         inspector.role(role).await?;
     }
     Ok(inspector.found)
+}
+
+/// The part of [`inspect`] that is about the tables of a connector with `capture=tables`.
+pub(crate) async fn inspect_capture(
+    control: &Control,
+    config: &ConnectorConfig,
+    tables: &TableSet,
+    role: Option<&str>,
+) -> Result<SetupInspection, ControlError> {
+    let mut inspector = Inspector::new(control.client()).await?;
+    inspector.publication(&Catalog { unmatched: Vec::new(), ..tables.catalog.clone() }, &config.publication).await?;
+    let entries = tables
+        .catalog
+        .tables
+        .iter()
+        .map(|table| (format!("publication entry for {}", table.name()), table.is_published()));
+    inspector.found.objects.extend(entries);
+    let has_slot = slot_state(control, &config.slot).await?.is_some();
+    inspector.found.objects.push((format!("replication slot {}", config.slot), has_slot));
+    if let Some(role) = role {
+        inspector.role(role).await?;
+    }
+    let (refusals, mut sql) = (capture::refusals(control, config, tables).await?, Vec::new());
+    if refusals.is_empty() {
+        sql = capture::statements_before_slot(config, tables, role);
+        sql.extend(statements::create_slot(&capture::slot_source(config, tables)).into_iter().filter(|_| !has_slot));
+    }
+    Ok(SetupInspection { refusals, statements: sql, ..inspector.found })
 }
 
 struct Inspector<'a> {

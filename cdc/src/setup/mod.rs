@@ -4,6 +4,7 @@
 //! [`init_sql`] is what [`apply`] runs: what is printed is what happens. Each statement may be run again, and leaves
 //! alone what exists. [`statements`] has the text.
 
+mod capture;
 mod inspection;
 pub(crate) mod partitions;
 mod slot;
@@ -14,6 +15,9 @@ use crate::config::ConnectorConfig;
 use crate::postgres::quoting::array;
 use crate::postgres::{Control, ControlError, NO_TRANSACTION_TIMEOUT, PostgresUrl, TableName};
 
+pub use capture::apply_capture;
+pub(crate) use capture::{create as create_capture, may_extend, publish as publish_table};
+pub(crate) use inspection::inspect_capture;
 pub use inspection::{SetupInspection, inspect};
 pub use partitions::Interval;
 pub(crate) use slot::{disable_two_phase, enable_failover};
@@ -70,7 +74,12 @@ fn statements_before_slot(source: &Source, setup: &Setup, existing: &[OutboxTabl
         made.extend(unpublished.map(|table| statements::add_to_publication(&source.publication, table)));
     }
     if let Some(role) = &setup.role {
-        made.push(if setup.is_polled { statements::create_reader(role) } else { statements::create_role(role) });
+        made.push(match setup.is_polled {
+            true => statements::create_reader(role),
+            false => {
+                statements::create_role(role, "The connector needs only the replication privilege; it reads no table.")
+            }
+        });
         made.extend(schemas.iter().map(|schema| statements::grant_schema(schema, role)));
         made.extend(tables.iter().map(|table| statements::grant_table(table, role, setup.partitions.is_some())));
     }
@@ -170,8 +179,11 @@ const LOCK: &str = "x'70696c6c696f6e'::bigint";
 /// each statement's transaction, so none is left behind in a pooler's connection.
 async fn run_each(control: &Control, statements: Vec<String>) -> Result<(), ControlError> {
     for statement in statements {
-        let locked = format!("{NO_TRANSACTION_TIMEOUT} SELECT pg_advisory_xact_lock({LOCK});\n{statement}");
-        control.client().batch_execute(&locked).await?;
+        control.client().batch_execute(&locked(&statement)).await?;
     }
     Ok(())
+}
+
+fn locked(statement: &str) -> String {
+    format!("{NO_TRANSACTION_TIMEOUT} SELECT pg_advisory_xact_lock({LOCK});\n{statement}")
 }

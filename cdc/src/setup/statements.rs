@@ -48,27 +48,43 @@ END",
 pub(super) const PATTERN_NOTE: &str = "-- table.include.list has a regular expression. No table is created for it; --apply sets up the tables that it matches.";
 
 pub(super) fn create_publication(publication: &str) -> String {
+    let comment = "It replicates only inserts, so rows can be deleted at any time, even in the same transaction.";
+    publication_of(publication, "insert", comment)
+}
+
+pub(super) fn create_capture_publication(publication: &str) -> String {
+    let comment = "It lists the tables by name, because each needs a replica identity once it is published.";
+    publication_of(publication, "insert, update, delete, truncate", comment)
+}
+
+fn publication_of(publication: &str, operations: &str, comment: &str) -> String {
     let body = format!(
         "BEGIN
   IF NOT EXISTS (SELECT FROM pg_publication WHERE pubname = {}) THEN
-    CREATE PUBLICATION {} WITH (publish = 'insert', publish_via_partition_root = true);
+    CREATE PUBLICATION {} WITH (publish = '{operations}', publish_via_partition_root = true);
   END IF;
 END",
         literal(publication),
         identifier(publication)
     );
-    format!(
-        "-- The publication. It replicates only inserts, so rows can be deleted at any time, even in the same transaction.\n{}",
-        do_block(&body)
-    )
+    format!("-- The publication. {comment}\n{}", do_block(&body))
 }
 
 pub(super) fn add_to_publication(publication: &str, table: &TableName) -> String {
+    add_table(publication, table, "")
+}
+
+/// Adds a table without its inheritance children, which may be excluded or lack a replica identity.
+pub(super) fn add_only(publication: &str, table: &TableName) -> String {
+    add_table(publication, table, "ONLY ")
+}
+
+fn add_table(publication: &str, table: &TableName, only: &str) -> String {
     do_block(&format!(
         "BEGIN
   IF NOT EXISTS (SELECT FROM pg_publication p WHERE pubname = {} AND (puballtables
                  OR EXISTS (SELECT FROM pg_publication_rel WHERE prpubid = p.oid AND prrelid = to_regclass({})))) THEN
-    ALTER PUBLICATION {} ADD TABLE {};
+    ALTER PUBLICATION {} ADD TABLE {only}{};
   END IF;
 END",
         literal(publication),
@@ -82,7 +98,7 @@ const ROLE_FIX: &str =
     "As a superuser, run ALTER ROLE ... REPLICATION. On RDS and Aurora, run GRANT rds_replication TO ...";
 
 /// Before PostgreSQL 16 only a superuser may give the REPLICATION attribute, and RDS has a role in its place.
-pub(super) fn create_role(role: &str) -> String {
+pub(super) fn create_role(role: &str, comment: &str) -> String {
     let body = format!(
         "BEGIN
   IF NOT EXISTS (SELECT FROM pg_roles WHERE rolname = {name}) THEN
@@ -101,7 +117,7 @@ END",
         name = literal(role),
         role = identifier(role)
     );
-    commented_role("The connector needs only the replication privilege; it reads no table.", &body)
+    commented_role(comment, &body)
 }
 
 /// Fails if [`create_role`] had to leave out the right to replicate.

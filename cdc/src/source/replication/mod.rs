@@ -1,14 +1,15 @@
 //! Opens a replication session: set-up, checks, the server's identity, and the stream of [`crate::postgres::walsender`].
 
 mod session;
+mod table_watch;
 mod watchdog;
 
 use std::sync::Arc;
 
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, watch};
 
 use super::{ReplicationError, ReplicationSource, Resume, of_control};
-use crate::catalog::Tracker;
+use crate::catalog::{CapturedTables, Tracker};
 use crate::config::ConnectorConfig;
 use crate::postgres::server::{identify, in_time};
 use crate::postgres::walsender::{Decoding, WalStream, Walsender};
@@ -16,6 +17,7 @@ use crate::postgres::{Charset, Control, ControlError, Lsn, ServerIdentity, SlotP
 use crate::preflight::{self, Check, CheckFailure};
 use crate::setup;
 pub(crate) use session::PostgresSession;
+use table_watch::TableWatch;
 use watchdog::{Monitor, SourceState, Watchdog, message_lock};
 
 /// The logger name by which operators filter this module's log lines.
@@ -75,7 +77,9 @@ impl ReplicationSource for PostgresSource {
 impl PostgresSource {
     pub(crate) fn new(config: &ConnectorConfig) -> PostgresSource {
         let tracker = Mutex::new(Tracker::new(&config.tables));
-        let shared = Arc::new(SourceState { tracker, synchronous: parking_lot::Mutex::default() });
+        let (list, captured) = watch::channel(CapturedTables::default());
+        let tables = config.capture.is_enabled().then(|| Mutex::new(TableWatch::new(config, list)));
+        let shared = Arc::new(SourceState { tracker, tables, captured, synchronous: parking_lot::Mutex::default() });
         PostgresSource { config: Arc::new(config.clone()), has_opened: false, shared, charset: None }
     }
 
@@ -84,15 +88,19 @@ impl PostgresSource {
     pub(crate) async fn prepare(&self, with_slot: bool) -> Result<Control, ReplicationError> {
         let control = Control::connect(&self.config.postgres).await.map_err(of_control)?;
         let is_standby = is_standby(&control).await.map_err(of_control)?;
+        let may_wait = is_standby && (self.has_opened || self.config.postgres.each_host().len() > 1);
         let mut failures = self.set_up_and_check(&control, with_slot, is_standby).await.map_err(of_control)?;
+        if let Some(tables) = self.shared.tables.as_ref().filter(|_| failures.is_empty()) {
+            match tables.lock().await.prepare(&control, &self.config, self.config.auto_init && !is_standby).await {
+                Err(ReplicationError::Halted(reason)) if may_wait => return Err(ReplicationError::Lost(reason.into())),
+                outcome => failures.extend(outcome?),
+            }
+        }
         // The stream describes each row's columns as they were when it was written. Rows from before a column changed
         // are published first, and the connector stops at the first row that fails this check.
         failures.retain(|failure| failure.check() != Check::Columns);
         failures.retain(|failure| with_slot || !matches!(failure, CheckFailure::NoSlot { .. }));
-        let may_be_promoted = |failure: &CheckFailure| match failure {
-            CheckFailure::SlotSynced { .. } => true,
-            _ => is_standby && (self.has_opened || self.config.postgres.each_host().len() > 1),
-        };
+        let may_be_promoted = |failure: &CheckFailure| may_wait || matches!(failure, CheckFailure::SlotSynced { .. });
         match failures.first() {
             None => Ok(control),
             Some(failure) if may_be_promoted(failure) => Err(ReplicationError::Lost(failure.clone().into())),
@@ -110,9 +118,12 @@ impl PostgresSource {
         let mut failures = preflight::server(control).await?;
         if failures.is_empty() {
             setup::disable_two_phase(control, &config.slot).await?;
-            if config.auto_init && !self.has_opened && !is_standby {
+            if config.auto_init && !self.has_opened && !is_standby && self.shared.tables.is_none() {
                 setup::auto_init(control, config, with_slot).await?;
             }
+        }
+        if self.shared.tables.is_some() {
+            return Ok(failures);
         }
         let catalog = self.shared.tracker.lock().await.refresh(control.client(), &config.publication).await?;
         failures.extend(preflight::replicated(control.client(), config, &catalog).await?);

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::watchdog::Watchdog;
-use crate::catalog::{Candidate, Membership};
+use crate::catalog::{Candidate, CapturedTables, Lookup, Membership, RelationQuery};
 use crate::postgres::pgoutput::Message;
 use crate::postgres::walsender::{StreamControl, WalStream};
 use crate::postgres::{Lsn, PostgresUrl};
@@ -80,6 +81,14 @@ impl ReplicationSession for PostgresSession {
 
     async fn classify(&mut self, candidate: Candidate) -> Result<Membership, ReplicationError> {
         self.watchdog.classify(candidate).await
+    }
+
+    async fn look_up(&mut self, relation: RelationQuery) -> Result<Lookup, ReplicationError> {
+        self.watchdog.look_up(relation).await
+    }
+
+    fn captured_tables(&self) -> watch::Receiver<CapturedTables> {
+        self.watchdog.captured_tables()
     }
 
     async fn other_message_publisher(&mut self) -> Result<Option<String>, ReplicationError> {

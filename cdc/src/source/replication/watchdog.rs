@@ -17,7 +17,8 @@ use tokio::time::{Instant, timeout};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::LOG_TARGET;
-use crate::catalog::{Candidate, Membership, Tracker};
+use super::table_watch::TableWatch;
+use crate::catalog::{Candidate, CapturedTables, Lookup, Membership, RelationQuery, Tracker};
 use crate::config::ConnectorConfig;
 use crate::postgres::quoting::literal;
 use crate::postgres::walsender::StreamControl;
@@ -38,6 +39,9 @@ const RETAINED_BYTES_WARNING: u64 = 1 << 30;
 /// State that outlives a session.
 pub(super) struct SourceState {
     pub(super) tracker: Mutex<Tracker>,
+    /// With `capture=tables`, this takes the place of `tracker` and keeps `captured` up to date.
+    pub(super) tables: Option<Mutex<TableWatch>>,
+    pub(super) captured: watch::Receiver<CapturedTables>,
     /// How `synchronous_standby_names` matched the connector at the last check, so that it is logged once.
     pub(super) synchronous: parking_lot::Mutex<Option<preflight::Synchronous>>,
 }
@@ -55,6 +59,7 @@ pub(super) struct Watchdog {
 enum Request {
     Check(oneshot::Sender<()>),
     Classify(Candidate, oneshot::Sender<Membership>),
+    LookUp(RelationQuery, oneshot::Sender<Lookup>),
     MessagePublisher(oneshot::Sender<Option<String>>),
 }
 
@@ -89,6 +94,14 @@ impl Watchdog {
             return Ok(Membership::Outbox);
         }
         self.request(|response| Request::Classify(candidate, response)).await
+    }
+
+    pub(super) async fn look_up(&mut self, relation: RelationQuery) -> Result<Lookup, ReplicationError> {
+        self.request(|response| Request::LookUp(relation, response)).await
+    }
+
+    pub(super) fn captured_tables(&self) -> watch::Receiver<CapturedTables> {
+        self.shared.captured.clone()
     }
 
     /// The slot of the connector that holds the lock for emitted messages.
@@ -173,6 +186,15 @@ impl Monitor {
                 let membership = in_time(tracker.classify(client, &source, &candidate)).await?;
                 respond.send(membership).or(Ok(()))
             }
+            Request::LookUp(relation, respond) => {
+                let lookup = match &self.shared.tables {
+                    Some(tables) => {
+                        in_time(tables.lock().await.look_up(&self.control, &self.config, &relation)).await??
+                    }
+                    None => Lookup::NotCaptured,
+                };
+                respond.send(lookup).or(Ok(()))
+            }
             Request::MessagePublisher(respond) => {
                 let query = format!(
                     "select s.slot_name::text from pg_locks l join pg_replication_slots s on s.active_pid = l.pid
@@ -221,6 +243,9 @@ impl Monitor {
             && let Some(synchronous) = synchronous
         {
             tracing::warn!(target: LOG_TARGET, "{}", synchronous.warning());
+        }
+        if let Some(tables) = &self.shared.tables {
+            return tables.lock().await.check(&self.control, &self.config).await;
         }
         let mut tracker = self.shared.tracker.lock().await;
         // Rows that the publication does not cover are missing from the stream without an error. The catalogs are read

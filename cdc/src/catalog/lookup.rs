@@ -1,0 +1,275 @@
+//! Follows a table connector's tables while it runs, and decides whether a relation in the stream is one of them.
+//!
+//! The stream gives the name that a relation had when it was changed, and the catalogs show only the present. As in
+//! [`super::membership`], a change is never skipped silently when the evidence does not decide.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::membership::{NAMED_SINCE, REMEMBERED_MAX, until_visible};
+use super::{Lookup, OutboxTable, RelationQuery, Selector, Source, TableDetails, TableSet, TypeCatalog};
+use crate::postgres::quoting::array;
+use crate::postgres::{Client, ControlError, TableName};
+
+/// A checksum of the catalog rows that a [`TableSet`] is read from, and the oldest running transaction. Every change
+/// gives a row a new `xmin`. `$1` are the tables, `$2` all members, and `$3` is the publication.
+const VERSION: &str = "select coalesce(sum(hashtextextended(version, 0)), 0)::text,
+        pg_snapshot_xmin(pg_current_snapshot())::text::int8
+    from (
+        select oid || 'c' || xmin from pg_class where relkind in ('r', 'p', 'f') and relpersistence <> 't'
+        union all select oid || 'n' || xmin from pg_namespace where nspname !~ '^pg_'
+        union all select inhrelid || 'h' || xmin from pg_inherits where inhparent = any($2::oid[])
+        union all select indexrelid || 'i' || xmin from pg_index where indrelid = any($2::oid[]) and indisunique
+        union all select attrelid || 'a' || xmin from pg_attribute where attrelid = any($1::oid[]) and attnum > 0
+        union all select oid || 'd' || xmin from pg_attrdef where adrelid = any($1::oid[])
+        union all select oid || 'p' || xmin from pg_publication where pubname = $3
+        union all select objid || 'r' from pg_depend where refclassid = 'pg_publication'::regclass
+    ) rows (version)";
+
+/// The relation `$1` and its ancestors. Attaching or detaching updates every inherited column's row in `pg_attribute`,
+/// and renaming or moving updates the row type; the row of a system column keeps the creator's `xmin`.
+const LINEAGE: &str = "with recursive up (oid) as (
+        select $1::oid union select i.inhparent from up join pg_inherits i on i.inhrelid = up.oid
+    )
+    select n.nspname::text, c.relname::text,
+        (select count(*) filter (where not a.xmin = created.xmin and age(a.xmin) between 0 and age($2::xid))
+            >= least(count(*), 4) from pg_attribute a where a.attrelid = c.oid and a.attnum > 0 and not a.attisdropped),
+        exists (select from pg_type t, pg_replication_slots s where t.oid = c.reltype and s.slot_name = $3
+            and not t.xmin = created.xmin and age(t.xmin) between 0 and age(s.catalog_xmin)),
+        exists (select from pg_publication_rel r join pg_publication p on p.oid = r.prpubid
+            where r.prrelid = c.oid and p.pubname = $4)
+    from up join pg_class c on c.oid = up.oid join pg_namespace n on n.oid = c.relnamespace
+    join pg_attribute created on created.attrelid = c.oid and created.attnum = -1";
+
+/// What the catalogs show of a relation and its ancestors.
+#[derive(Default)]
+struct Lineage {
+    /// The current names; empty if the relation was dropped.
+    names: Vec<TableName>,
+    /// Whether one of them was attached or detached after the change.
+    was_reparented: bool,
+    /// Whether one of them was renamed or moved in the part of the WAL that the slot still holds.
+    was_renamed: bool,
+    /// Whether the publication lists one of them by name.
+    is_listed: bool,
+}
+
+impl Lineage {
+    async fn load(client: &Client, source: &Source, relation: &RelationQuery) -> Result<Lineage, ControlError> {
+        let (oid, transaction) = (relation.oid.to_string(), relation.transaction_id.to_string());
+        let mut lineage = Lineage::default();
+        for row in client.query(LINEAGE, &[&oid, &transaction, &source.slot, &source.publication]).await? {
+            lineage.names.push(TableName { schema: row.try_get(0)?, name: row.try_get(1)? });
+            lineage.was_reparented |= row.try_get::<_, bool>(2)?;
+            lineage.was_renamed |= row.try_get::<_, bool>(3)?;
+            lineage.is_listed |= row.try_get::<_, bool>(4)?;
+        }
+        Ok(lineage)
+    }
+
+    /// Whether the relation may have had another parent at the time of the change.
+    fn may_have_moved(&self) -> bool {
+        self.names.is_empty() || self.was_reparented
+    }
+}
+
+/// The captured table that a relation belongs to, or last belonged to.
+#[derive(Clone)]
+struct Owner {
+    name: TableName,
+    details: Arc<TableDetails>,
+}
+
+type Exclusion = Box<dyn Fn(&TableName) -> bool + Send + Sync>;
+
+/// The selected tables, and the relations that have belonged to them since the connector started.
+pub(crate) struct TableTracker {
+    source: Source,
+    selector: Selector,
+    is_excluded: Exclusion,
+    tables: TableSet,
+    version: String,
+    /// `tables` reflects every transaction before this one.
+    horizon: Option<u32>,
+    owners: BTreeMap<u32, Owner>,
+    /// The relations that were logged as not captured.
+    ignored: BTreeSet<u32>,
+}
+
+impl TableTracker {
+    pub(crate) fn new(source: Source, is_excluded: Exclusion) -> TableTracker {
+        let (selector, (version, horizon, owners, ignored)) = (Selector::new(&source.tables), Default::default());
+        TableTracker { source, selector, is_excluded, tables: TableSet::empty(), version, horizon, owners, ignored }
+    }
+
+    pub(crate) fn tables(&self) -> &TableSet {
+        &self.tables
+    }
+
+    /// Whether the catalogs have changed since [`reload`](Self::reload). It takes one query.
+    pub(crate) async fn is_stale(&mut self, client: &Client) -> Result<bool, ControlError> {
+        let (version, horizon) = self.read_version(client).await?;
+        if version == self.version {
+            self.horizon = Some(horizon);
+        }
+        Ok(version != self.version)
+    }
+
+    async fn read_version(&self, client: &Client) -> Result<(String, u32), ControlError> {
+        let catalog = &self.tables.catalog;
+        let roots = array(catalog.tables.iter().map(|table| table.root().oid));
+        let members = array(catalog.members().map(|member| member.oid));
+        let row = client.query_one(VERSION, &[&roots, &members, &self.source.publication]).await?;
+        // The stream has only the lower half of a transaction id.
+        Ok((row.try_get(0)?, row.try_get::<_, i64>(1)? as u32))
+    }
+
+    /// Reads the tables again, and logs the changes that the stream does not show.
+    pub(crate) async fn reload(&mut self, client: &Client) -> Result<&TableSet, ControlError> {
+        // Read first, so that a change during the other queries makes the tables stale.
+        let (version, horizon) = self.read_version(client).await?;
+        let selected = self.selector.resolve_at_once(client, &self.is_excluded).await?;
+        let tables = self.tables.next(client, selected, &self.is_excluded, &self.source.publication).await?;
+        for warning in tables.changes_since(&self.tables) {
+            tracing::warn!("{warning}");
+        }
+        if self.owners.len() > REMEMBERED_MAX {
+            self.owners.clear();
+        }
+        for table in &tables.catalog.tables {
+            let owner = Owner { name: tables.name(table).clone(), details: Arc::clone(tables.details(table.root())) };
+            for member in &table.members {
+                // A partition whose changes are sent as its parent's appears in the stream only after it has left.
+                if member.published.as_ref().is_some_and(|published| published.sent_as == member.oid) {
+                    self.owners.insert(member.oid, owner.clone());
+                }
+            }
+        }
+        (self.tables, self.version, self.horizon) = (tables, version, Some(horizon));
+        Ok(&self.tables)
+    }
+
+    /// Whether the tables have to be reloaded before [`look_up`](Self::look_up). The caller bounds the time.
+    pub(crate) async fn is_stale_for(
+        &mut self,
+        client: &Client,
+        relation: &RelationQuery,
+    ) -> Result<bool, ControlError> {
+        if self.horizon.is_some_and(|horizon| relation.transaction_id.wrapping_sub(horizon).cast_signed() < 0) {
+            return Ok(false);
+        }
+        until_visible(client, relation.transaction_id).await?;
+        let is_related = self.owners.contains_key(&relation.oid)
+            || self.selects(&relation.name)
+            || self.lookalikes(relation).next().is_some()
+            || Lineage::load(client, &self.source, relation).await?.names.iter().any(|name| self.selects(name));
+        Ok(is_related && self.is_stale(client).await?)
+    }
+
+    pub(crate) async fn look_up(&mut self, client: &Client, relation: &RelationQuery) -> Result<Lookup, ControlError> {
+        let mut tables = self.tables.catalog.tables.iter();
+        let owner = match tables.find(|table| table.members.iter().any(|member| member.oid == relation.oid)) {
+            Some(table) => self.owner(table),
+            None => match self.former_owner(client, relation).await? {
+                Ok(owner) => owner,
+                Err(lookup) => return Ok(lookup),
+            },
+        };
+        let is_partition = owner.details.oid != relation.oid;
+        let name = if !is_partition && self.selects(&relation.name) { relation.name.clone() } else { owner.name };
+        let mut details = Arc::unwrap_or_clone(owner.details);
+        let ids = details.columns.iter().map(|column| column.type_id);
+        let ids: Vec<u32> = ids.chain(relation.columns.iter().map(|column| column.type_id)).collect();
+        details.types = Arc::new(TypeCatalog::load(client, ids).await?);
+        Ok(Lookup::Captured { name, details: Arc::new(details), is_partition })
+    }
+
+    /// Decides for a relation that is not part of a selected table now. Returns the result itself if it has no owner.
+    async fn former_owner(
+        &mut self,
+        client: &Client,
+        relation: &RelationQuery,
+    ) -> Result<Result<Owner, Lookup>, ControlError> {
+        let lineage = Lineage::load(client, &self.source, relation).await?;
+        let (name, remembered) = (&relation.name, self.owners.get(&relation.oid));
+        // The partitioned tables that it may have left, and of those the one whose name fits best.
+        let is_via_root = self.tables.catalog.publication.as_ref().is_some_and(|publication| publication.is_via_root);
+        let may_be_parent = |table: &&OutboxTable| match table.root() {
+            root if root.is_partitioned => !is_via_root && lineage.may_have_moved(),
+            root => root.has_children && lineage.may_have_moved(),
+        };
+        let parents: Vec<&OutboxTable> = self.lookalikes(relation).filter(may_be_parent).collect();
+        let named =
+            parents.iter().filter(|table| table.root().is_partitioned && name.name.starts_with(&table.name().name));
+        let named = named.max_by_key(|table| (table.name().name.len(), table.name().schema == name.schema));
+
+        let is_selected = self.selects(name);
+        let was_owned = match remembered {
+            None => false,
+            Some(owner) if owner.details.oid != relation.oid => lineage.may_have_moved(),
+            Some(_) if is_selected => true,
+            Some(_) if (self.is_excluded)(name) => false,
+            Some(owner) => match self.tables.catalog.tables.iter().find(|table| *table.name() == owner.name) {
+                Some(successor) => named_since(client, [successor], relation).await?,
+                None => lineage.may_have_moved(),
+            },
+        };
+        if let Some(owner) = remembered.filter(|_| was_owned) {
+            return Ok(Ok(owner.clone()));
+        }
+        if let Some(parent) = named.filter(|_| is_selected || lineage.names.len() == 1) {
+            return Ok(Ok(self.owner(parent)));
+        }
+        if is_selected {
+            let details = TableDetails::load(client, relation.oid).await?;
+            let details = details.unwrap_or_else(|| TableDetails::named(relation.oid, name.clone()));
+            return Ok(Ok(Owner { name: name.clone(), details: Arc::new(details) }));
+        }
+        let may_be_renamed = lineage.was_renamed || lineage.names.is_empty();
+        let is_suspect = !parents.is_empty()
+            || (lineage.was_renamed && lineage.is_listed)
+            || (may_be_renamed && named_since(client, self.lookalikes(relation).collect::<Vec<_>>(), relation).await?);
+        if is_suspect && remembered.is_none() && !(self.is_excluded)(name) {
+            return Ok(Err(Lookup::Unknown(format!(
+                "table {name} was renamed, detached or dropped, and the system catalogs no longer show whether it was captured. To publish its changes, add it to an entry of table.include.list, as in public\\.(orders|orders_2025). To ignore them, add it to table.exclude.list"
+            ))));
+        }
+        let is_notable = remembered.is_some() || lineage.is_listed || self.lookalikes(relation).next().is_some();
+        if !(self.is_excluded)(name) && self.ignored.len() < REMEMBERED_MAX && self.ignored.insert(relation.oid) {
+            let message = "the publication covers a table that is not in table.include.list; its changes are ignored";
+            match is_notable {
+                true => tracing::warn!(table = %name, message),
+                false => tracing::info!(table = %name, message),
+            }
+        }
+        Ok(Err(Lookup::NotCaptured))
+    }
+
+    fn owner(&self, table: &OutboxTable) -> Owner {
+        Owner { name: self.tables.name(table).clone(), details: Arc::clone(self.tables.details(table.root())) }
+    }
+
+    fn selects(&self, name: &TableName) -> bool {
+        self.selector.matches(name) && !(self.is_excluded)(name)
+    }
+
+    /// The selected tables whose columns the relation has too. A partition or child has all of its parent's.
+    fn lookalikes(&self, relation: &RelationQuery) -> impl Iterator<Item = &OutboxTable> {
+        let has = |name: &str| relation.columns.iter().any(|column| column.name == name);
+        self.tables.catalog.tables.iter().filter(move |table| {
+            let own = || table.attributes.iter().filter(|attribute| !attribute.is_generated);
+            // The table may have gained columns since the change.
+            own().take(relation.columns.len()).all(|attribute| has(&attribute.column.name))
+        })
+    }
+}
+
+/// Whether one of the tables got its name only after the relation's change.
+async fn named_since(
+    client: &Client,
+    tables: impl IntoIterator<Item = &OutboxTable>,
+    relation: &RelationQuery,
+) -> Result<bool, ControlError> {
+    let oids = array(tables.into_iter().map(|table| table.root().oid));
+    Ok(client.query_one(NAMED_SINCE, &[&oids, &relation.transaction_id.to_string()]).await?.try_get(0)?)
+}

@@ -1,0 +1,183 @@
+//! The tables that a table connector selects at one moment, and how they differ from those of an earlier moment.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::{
+    Attribute, CapturedTable, CapturedTables, Catalog, ColumnDetails, Member, OutboxTable, TableDetails, TypeCatalog,
+    load_members, publication,
+};
+use crate::postgres::pgoutput::Column;
+use crate::postgres::{Client, ControlError, TableName};
+
+/// The selected tables, whether or not they are published yet.
+#[derive(Debug, Clone)]
+pub(crate) struct TableSet {
+    /// Each table with its partitions. An inheritance child is a table of its own.
+    pub(crate) catalog: Catalog,
+    /// The captured name of each table that was renamed out of the lists.
+    former_names: BTreeMap<u32, TableName>,
+    /// Pairs of a selected table and an inheritance child that is captured only because it descends from it.
+    pub(crate) children: Vec<(u32, u32)>,
+    /// Every member's details. Those of a partition have no columns.
+    details: BTreeMap<u32, Arc<TableDetails>>,
+}
+
+impl TableSet {
+    pub(super) fn empty() -> TableSet {
+        let catalog = Catalog { tables: Vec::new(), unmatched: Vec::new(), publication: None };
+        TableSet { catalog, former_names: BTreeMap::new(), children: Vec::new(), details: BTreeMap::new() }
+    }
+
+    /// Reads the tables `selected`, and those of this set that were renamed and whose name no other table has taken.
+    pub(super) async fn next(
+        &self,
+        client: &Client,
+        (selected, unmatched): (Vec<(u32, TableName)>, Vec<TableName>),
+        is_excluded: impl Fn(&TableName) -> bool,
+        publication: &str,
+    ) -> Result<TableSet, ControlError> {
+        let (mut oids, names): (BTreeSet<u32>, BTreeSet<TableName>) = selected.into_iter().unzip();
+        let missing = self.catalog.tables.iter().filter(|table| {
+            let oid = table.root().oid;
+            !oids.contains(&oid) && !names.contains(self.name(table)) && self.children.iter().all(|pair| pair.1 != oid)
+        });
+        let former_names: BTreeMap<u32, TableName> =
+            missing.map(|table| (table.root().oid, self.name(table).clone())).collect();
+        oids.extend(former_names.keys());
+
+        let (mut groups, mut children, mut seen) = (BTreeMap::<u32, Vec<Member>>::new(), Vec::new(), BTreeSet::new());
+        for (ancestor, member) in load_members(client, &Vec::from_iter(oids.iter().copied())).await? {
+            let topmost = member.partition_path.iter().map(|(oid, _)| *oid).rfind(|oid| oids.contains(oid));
+            if topmost.is_none() {
+                children.push((ancestor, member.oid));
+            }
+            if seen.insert(member.oid) {
+                groups.entry(topmost.unwrap_or(member.oid)).or_default().push(member);
+            }
+        }
+        for (root, members) in &mut groups {
+            members.sort_by_key(|member| member.oid != *root);
+        }
+        groups.retain(|root, members| members[0].oid == *root && !is_excluded(&members[0].name));
+
+        let details = load_details(client, &groups).await?;
+        let table = |(root, mut members): (u32, Vec<Member>)| {
+            // A relation may have been dropped between two queries.
+            members.retain(|member| details.contains_key(&member.oid));
+            Some(OutboxTable { members, attributes: details.get(&root)?.columns.iter().map(attribute).collect() })
+        };
+        let mut tables: Vec<OutboxTable> = groups.into_iter().filter_map(table).collect();
+        tables.sort_by(|one, other| one.name().cmp(other.name()));
+        let publication = publication::load(client, publication, &mut tables).await?;
+        Ok(TableSet { catalog: Catalog { tables, unmatched, publication }, former_names, children, details })
+    }
+
+    /// The name in a table's topic and records.
+    pub(crate) fn name<'a>(&'a self, table: &'a OutboxTable) -> &'a TableName {
+        self.former_names.get(&table.root().oid).unwrap_or(table.name())
+    }
+
+    /// The details of one of this set's members.
+    pub(crate) fn details(&self, member: &Member) -> &Arc<TableDetails> {
+        &self.details[&member.oid]
+    }
+
+    pub(crate) fn table(&self, oid: u32) -> Option<&OutboxTable> {
+        self.catalog.tables.iter().find(|table| table.root().oid == oid)
+    }
+
+    /// The tables that the stream sends completely.
+    pub(crate) fn captured(&self) -> CapturedTables {
+        let captured = |table: &OutboxTable| CapturedTable {
+            name: self.name(table).clone(),
+            details: Arc::clone(self.details(table.root())),
+            is_partitioned: table.root().is_partitioned,
+            columns: table.relation().columns,
+            row_filter: table.row_filter(),
+            publication_entry: table.root().published.as_ref().map_or(0, |published| published.entry),
+        };
+        let is_sent = |table: &&OutboxTable| table.is_published() && table.leaves().all(|leaf| leaf.is_logged);
+        let mut tables: Vec<CapturedTable> = self.catalog.tables.iter().filter(is_sent).map(captured).collect();
+        tables.sort_by(|one, other| one.name.cmp(&other.name));
+        tables.into()
+    }
+
+    /// Warnings about what has happened to the tables since `earlier` without an event in the stream.
+    pub(super) fn changes_since(&self, earlier: &TableSet) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for old in &earlier.catalog.tables {
+            let name = earlier.name(old);
+            let Some(new) = self.table(old.root().oid) else {
+                warnings.push(match self.catalog.tables.iter().any(|table| self.name(table) == name) {
+                    true => format!("table {name} was replaced by another table of that name, whose changes go to the same topic. {STALE_ROWS}"),
+                    false => format!("table {name} was dropped, or is no longer selected as a table of its own. Its remaining changes are published. {STALE_ROWS}"),
+                });
+                continue;
+            };
+            if new.name() != old.name() {
+                let (old, current) = (old.name(), new.name());
+                warnings.push(match self.name(new) {
+                    kept if kept != current => format!("table {old} was renamed to {current} and is still published as {kept}. Update table.include.list and the column options before the next start; it then gets a new topic"),
+                    _ => format!("table {old} was renamed to {current}, and its changes go to the topic of that name"),
+                });
+            }
+            warnings.extend(partition_changes(self.name(new), old, new));
+        }
+        warnings
+    }
+}
+
+const STALE_ROWS: &str = "No delete events are published for the rows that it had, so remove them from the consumers";
+
+fn partition_changes(table: &TableName, old: &OutboxTable, new: &OutboxTable) -> Vec<String> {
+    let partitions = |table: &OutboxTable| -> BTreeMap<u32, (TableName, u32)> {
+        let leaves = table.members[1..].iter().filter(|member| !member.is_partitioned);
+        leaves.map(|leaf| (leaf.oid, (leaf.name.clone(), leaf.file))).collect()
+    };
+    let (old, mut warnings) = (partitions(old), Vec::new());
+    let mut new = partitions(new);
+    for (oid, (partition, file)) in old {
+        match new.remove(&oid) {
+            None => warnings.push(format!("partition {partition} of table {table} was detached or dropped. {STALE_ROWS}")),
+            Some((_, current)) if current != file => warnings.push(format!(
+                "partition {partition} of table {table} was truncated or rewritten. Truncating a single partition publishes no event; use DELETE if consumers must remove its rows"
+            )),
+            Some(_) => {}
+        }
+    }
+    warnings.extend(new.values().map(|(partition, _)| attached(partition, table)));
+    warnings
+}
+
+/// The warning about a partition that may have brought rows with it.
+pub(crate) fn attached(partition: &TableName, table: &TableName) -> String {
+    format!(
+        "partition {partition} was added to table {table}. If it was attached with rows, they are not in the stream; publish them with `pillion cdc snapshot {table}`"
+    )
+}
+
+async fn load_details(
+    client: &Client,
+    groups: &BTreeMap<u32, Vec<Member>>,
+) -> Result<BTreeMap<u32, Arc<TableDetails>>, ControlError> {
+    let members: Vec<u32> = groups.values().flatten().map(|member| member.oid).collect();
+    let details = TableDetails::load_all(client, members, Vec::from_iter(groups.keys().copied())).await?;
+    let ids: Vec<u32> = details.values().flat_map(|table| &table.columns).map(|column| column.type_id).collect();
+    let types = Arc::new(TypeCatalog::load(client, ids).await?);
+    let with_types = |(oid, table)| (oid, Arc::new(TableDetails { types: Arc::clone(&types), ..table }));
+    Ok(details.into_iter().map(with_types).collect())
+}
+
+fn attribute(details: &ColumnDetails) -> Attribute {
+    let ColumnDetails { name, type_id, type_modifier, is_generated, is_virtual, .. } = details.clone();
+    Attribute { column: Column { name, type_id, type_modifier }, type_name: String::new(), is_generated, is_virtual }
+}
+
+impl OutboxTable {
+    /// Whether the publication covers the table and every partition of it.
+    pub(crate) fn is_published(&self) -> bool {
+        let is_published = |member: &Member| member.published.is_some();
+        self.members.iter().any(is_published) && self.leaves().all(is_published)
+    }
+}

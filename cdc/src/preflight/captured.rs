@@ -1,0 +1,222 @@
+//! What must be true of a database before its tables can be captured. The connector, `cdc init` and doctor share it.
+
+use super::{Check, CheckFailure, identity, slot};
+use crate::catalog::{OutboxTable, TableSet, TableTracker, attached};
+use crate::config::ConnectorConfig;
+use crate::postgres::quoting::{array, identifier, literal};
+use crate::postgres::{Client, ControlError, TableName};
+
+/// A failed check.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Problem {
+    pub(crate) check: Check,
+    pub(crate) scope: Scope,
+    /// The cause and the fix.
+    pub(crate) message: String,
+}
+
+/// What a [`Problem`] is about, which decides whether setup fixes it and whether it stops a running connector.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scope {
+    /// The connector as a whole.
+    Connector,
+    /// A publication or slot that setup creates.
+    Missing,
+    /// The table with this OID must not be published as it is.
+    Table(u32),
+    /// The table with this OID is not in the publication.
+    Unpublished(u32),
+    /// A list entry that selects nothing, or a table that snapshots cannot read. The stream is not affected.
+    Start,
+}
+
+impl Problem {
+    pub(crate) fn is_fixed_by_setup(&self) -> bool {
+        matches!(self.scope, Scope::Missing | Scope::Unpublished(_))
+    }
+}
+
+/// A tracker of the tables that `config` selects. It has read nothing yet.
+pub(crate) fn tracker(config: &ConnectorConfig) -> TableTracker {
+    let options = config.capture.clone();
+    TableTracker::new(config.source(), Box::new(move |table| options.excludes(table)))
+}
+
+/// The tables that `config` selects now.
+pub(crate) async fn load(client: &Client, config: &ConnectorConfig) -> Result<TableSet, ControlError> {
+    Ok(tracker(config).reload(client).await?.clone())
+}
+
+/// The columns of a table's record key.
+pub(crate) fn key(config: &ConnectorConfig, tables: &TableSet, table: &OutboxTable) -> Vec<String> {
+    let details = tables.details(table.root());
+    let columns: Vec<&str> = details.columns.iter().map(|column| column.name.as_str()).collect();
+    config.capture.key_columns(tables.name(table), &columns, &details.primary_key)
+}
+
+/// Checks the publication, the tables and their columns.
+pub(crate) async fn check(
+    client: &Client,
+    config: &ConnectorConfig,
+    tables: &TableSet,
+) -> Result<Vec<Problem>, ControlError> {
+    let version =
+        client.query_one("select current_setting('server_version_num')::int / 10000", &[]).await?.try_get(0)?;
+    let mut problems = Vec::from_iter(publication(config, tables));
+    let mut add = |check, scope, message| problems.push(Problem { check, scope, message });
+    for entry in &tables.catalog.unmatched {
+        add(
+            Check::Tables,
+            Scope::Start,
+            format!(
+                "{entry} in table.include.list selects no table: it does not exist, is not an ordinary or partitioned table, or is excluded. If it was renamed or moved, use its new name. If it was dropped, remove the entry; to publish its last changes first, join it with another entry, as in public\\.(orders|dropped)"
+            ),
+        );
+    }
+    for table in &tables.catalog.tables {
+        let oid = table.root().oid;
+        let identity = identity::problems(tables, table, &key(config, tables, table), version);
+        for message in missing_from_stream(config, table).into_iter().chain(identity) {
+            add(Check::Tables, Scope::Table(oid), message);
+        }
+        if tables.catalog.publication.is_some() && !table.is_published() {
+            let (name, publication) = (table.name(), &config.publication);
+            add(
+                Check::Tables,
+                Scope::Unpublished(oid),
+                format!(
+                    "table {name} is not in publication {publication}, so its changes are missing from the stream. Run `pillion cdc init --apply`, or `ALTER PUBLICATION {} ADD TABLE ONLY {}`. A snapshot then publishes its rows, but not the deletes that were missed",
+                    identifier(publication),
+                    name.quoted()
+                ),
+            );
+        }
+    }
+    for message in columns(config, tables) {
+        add(Check::Columns, Scope::Connector, message);
+    }
+    if config.capture.snapshot.reads_tables() || config.capture.reselects() {
+        let failures = super::unreadable(client, &tables.catalog).await?;
+        for failure in failures.iter().filter(|failure| !matches!(failure, CheckFailure::NoTable { .. })) {
+            add(
+                Check::Tables,
+                Scope::Start,
+                format!("{failure}. Only snapshots and unavailable.value.mode=reselect read tables"),
+            );
+        }
+    }
+    Ok(problems)
+}
+
+fn publication(config: &ConnectorConfig, tables: &TableSet) -> Option<Problem> {
+    let (name, options) = (&config.publication, &config.capture);
+    let Some(publication) = &tables.catalog.publication else {
+        let message = format!(
+            "publication {name} does not exist. Run `pillion cdc init --apply`, or correct publication.name. If it was dropped, the changes since then are missing from the stream: drop the slot too, and {RECOVERY}"
+        );
+        return Some(Problem { check: Check::Publication, scope: Scope::Missing, message });
+    };
+    let operations = [
+        ("inserts", publication.publishes_inserts || options.skips("c")),
+        ("updates", publication.publishes_updates || options.skips("u")),
+        ("deletes", publication.publishes_deletes || options.skips("d")),
+        ("truncates", publication.publishes_truncates || !options.publishes_truncates()),
+    ];
+    let missing: Vec<&str> = operations.iter().filter(|(_, is_covered)| !is_covered).map(|(name, _)| *name).collect();
+    let message = format!(
+        "publication {name} does not publish {}. If it is an outbox's, set publication.name to another name. Otherwise list them in skipped.operations, or give each of its tables a replica identity and run `ALTER PUBLICATION {} SET (publish = 'insert, update, delete, truncate')`, followed by `pillion cdc snapshot` for tables that changed meanwhile",
+        missing.join(", "),
+        identifier(name)
+    );
+    (!missing.is_empty()).then_some(Problem { check: Check::Publication, scope: Scope::Connector, message })
+}
+
+/// Why changes of a table would be missing from the stream even if it is published.
+fn missing_from_stream(config: &ConnectorConfig, table: &OutboxTable) -> Vec<String> {
+    let unlogged = table.leaves().filter(|leaf| !leaf.is_logged).map(|leaf| {
+        format!(
+            "table {} is unlogged or foreign, so its changes are not in the WAL. Run `ALTER TABLE {} SET LOGGED` and `pillion cdc snapshot {}`, or stop capturing it with table.exclude.list, or detach it if it is a partition",
+            leaf.name,
+            leaf.name.quoted(),
+            table.name()
+        )
+    });
+    let sent_as = table.root().published.as_ref().map(|published| published.sent_as);
+    let as_parent = sent_as.filter(|oid| *oid != table.root().oid).map(|_| {
+        CheckFailure::PublishedAsParent { table: table.name().clone(), publication: config.publication.clone() }
+            .to_string()
+    });
+    unlogged.chain(as_parent).collect()
+}
+
+/// The column options that do not fit the tables.
+fn columns(config: &ConnectorConfig, tables: &TableSet) -> Vec<String> {
+    let mut problems = Vec::new();
+    // Nobody has listed such a child, so nobody may have thought of its columns.
+    for (parent, child) in tables.children.iter().filter_map(|pair| tables.table(pair.0).zip(tables.table(pair.1))) {
+        let (columns, parent, child) = (&tables.details(parent.root()).columns, tables.name(parent), child.name());
+        let hides = |table, column| config.capture.hides(table, column);
+        if let Some(column) = columns.iter().find(|column| hides(parent, &column.name) && !hides(child, &column.name)) {
+            problems.push(format!(
+                "table {child} inherits column {} from {parent}, where it is masked or excluded. Extend that option to {child}, or add the table to table.exclude.list",
+                column.name
+            ));
+        }
+    }
+    problems
+}
+
+const RECOVERY: &str = "run `pillion cdc init --apply`, start once with --adopt-slot, and run `pillion cdc snapshot` for each table. Rows that were deleted meanwhile get no delete event";
+
+/// Checks the slot. An outbox recovers by republishing, and captured tables by a snapshot.
+pub(crate) async fn slot(client: &Client, name: &str) -> Result<Option<(CheckFailure, Problem)>, ControlError> {
+    let mut failures = Vec::new();
+    slot::check(client, name, &mut failures).await?;
+    Ok(failures.pop().map(|failure| {
+        let (scope, message) = match &failure {
+            CheckFailure::NoSlot { .. } => (Scope::Missing, format!(
+                "replication slot {name} does not exist. Run `pillion cdc init --apply`, or start with --auto-init. If the connector has run before, {RECOVERY}"
+            )),
+            CheckFailure::SlotInvalidated { cause, confirmed, .. } => (Scope::Connector, format!(
+                "replication slot {name} is invalidated ({cause}). Changes committed since {confirmed} are no longer in the stream. Drop the slot with `SELECT pg_drop_replication_slot({})`, {RECOVERY}",
+                literal(name)
+            )),
+            other => (Scope::Connector, other.to_string()),
+        };
+        (failure, Problem { check: Check::Slot, scope, message })
+    }))
+}
+
+/// Warnings about rows that the topics may lack although the connector runs.
+pub(crate) async fn warnings(
+    client: &Client,
+    config: &ConnectorConfig,
+    tables: &TableSet,
+) -> Result<Vec<String>, ControlError> {
+    // The row of a system column keeps the `xmin` of the transaction that created the table.
+    let query = "select i.inhrelid from pg_inherits i, pg_attribute created, pg_replication_slots s
+        where i.inhrelid = any($1::oid[]) and created.attrelid = i.inhrelid and created.attnum = -1 and s.slot_name = $2
+          and not i.xmin = created.xmin and age(i.xmin) between 0 and age(s.catalog_xmin)";
+    let rows = client.query(query, &[&array(tables.catalog.members().map(|member| member.oid)), &config.slot]).await?;
+    let recent: Vec<u32> = rows.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?;
+    let mut warnings = Vec::new();
+    for table in &tables.catalog.tables {
+        let (name, details): (&TableName, _) = (tables.name(table), tables.details(table.root()));
+        let partitions = table.members[1..].iter().filter(|member| recent.contains(&member.oid));
+        warnings.extend(partitions.map(|partition| attached(&partition.name, name)));
+        if let Some(filter) = table.members.iter().find_map(|member| member.published.as_ref()?.filter.as_ref()) {
+            warnings.push(format!("the publication excludes the rows of table {name} that do not match {filter}"));
+        }
+        let key = key(config, tables, table);
+        if key.is_empty() {
+            warnings.push(format!(
+                "table {name} has no primary key, so its records have no key and it gets no snapshot. Name the columns of a unique index in message.key.columns"
+            ));
+        } else if details.unique_indexes.iter().any(|index| index.is_deferrable && index.columns == key) {
+            warnings.push(format!(
+                "the key of table {name} is deferrable. When two rows swap keys in one transaction, consumers that keep the last record of each key lose one of them"
+            ));
+        }
+    }
+    Ok(warnings)
+}
