@@ -1,15 +1,34 @@
 //! Table capture: a change of an ordinary table becomes records in Debezium's format. Nothing here does I/O.
 
 pub(crate) mod avro;
+mod change;
+mod column;
+mod context;
+mod dead_letter;
+mod envelope;
+mod error;
+mod history;
 pub(crate) mod json;
+mod layout;
 pub(crate) mod mapping;
 mod masks;
 mod metadata;
 mod names;
+mod notices;
 mod options;
 mod patterns;
+mod records;
 pub(crate) mod schema;
 pub(crate) mod snapshot;
+mod template;
+mod transaction;
 pub(crate) mod value;
 
+pub(crate) use change::{Change, Rows};
+pub(crate) use context::CONTEXT_PREFIX;
+pub(crate) use error::{ChangeError, LayoutError};
+pub(crate) use layout::{Layout, Reselect, Table, default_key, describe};
 pub use options::CaptureOptions;
+pub(crate) use records::Capture;
+pub(crate) use template::Subject;
+pub(crate) use transaction::Transaction;

@@ -6,6 +6,8 @@ use std::fmt;
 use std::time::Duration;
 
 use super::avro::RegistryOptions;
+use super::history::History;
+use super::json::DecimalFormat;
 use super::mapping::TypeOptions;
 use super::masks::{self, Masks};
 use super::metadata::Metadata;
@@ -39,6 +41,7 @@ pub struct CaptureOptions {
     pub(super) key_patterns: Vec<Pattern>,
     pub(super) columns: Filter,
     pub(super) masks: Masks,
+    pub(super) history: History,
     pub(super) flatten: FlattenOptions,
     /// The letters of `skipped.operations`.
     skipped: String,
@@ -85,7 +88,7 @@ struct Side {
 /// The serialization of keys or values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Format {
-    Json { with_schema: bool },
+    Json { with_schema: bool, decimals: DecimalFormat },
     Avro,
 }
 
@@ -93,9 +96,16 @@ pub(super) enum Format {
 #[derive(Debug, Clone, Default)]
 pub(super) struct FlattenOptions {
     pub(super) is_enabled: bool,
-    pub(super) deletes: Option<DeleteHandling>,
+    deletes: Option<DeleteHandling>,
     pub(super) fields: AddedMetadata,
     pub(super) headers: AddedMetadata,
+}
+
+impl FlattenOptions {
+    /// The handling of deletes, if records are flattened.
+    pub(super) fn deletes(&self) -> Option<DeleteHandling> {
+        self.is_enabled.then(|| self.deletes.unwrap_or(DeleteHandling::NullValue))
+    }
 }
 
 /// `add.fields` or `add.headers`, with its prefix.
@@ -114,7 +124,9 @@ impl AddedMetadata {
 /// `delete.tombstone.handling.mode`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DeleteHandling {
-    /// A delete becomes one tombstone. Debezium's `tombstone` and `delete-to-tombstone` write the same bytes.
+    /// `tombstone`: a delete becomes a null row. In JSON that is the text `null`, which compaction keeps.
+    NullValue,
+    /// `delete-to-tombstone`: a delete becomes a record without a value.
     Tombstone,
     Drop,
     /// A delete becomes the old row with `__deleted`.
@@ -146,6 +158,7 @@ impl Default for CaptureOptions {
             key_patterns: Vec::new(),
             columns: Filter::default(),
             masks: Masks::default(),
+            history: History::default(),
             flatten: FlattenOptions::default(),
             skipped: "t".to_owned(),
             has_tombstones: true,
@@ -343,9 +356,9 @@ impl CaptureOptions {
 
     /// The formats of keys and of values.
     pub(super) fn formats(&self) -> [Format; 2] {
-        [self.key, self.value].map(|side| match side.is_avro {
-            true => Format::Avro,
-            false => Format::Json { with_schema: side.has_schemas.or(self.has_schemas).unwrap_or(!self.is_readable) },
+        [(self.key, DecimalFormat::Base64), (self.value, self.types.decimal_format)].map(|(side, decimals)| {
+            let with_schema = side.has_schemas.or(self.has_schemas).unwrap_or(!self.is_readable);
+            if side.is_avro { Format::Avro } else { Format::Json { with_schema, decimals } }
         })
     }
 
@@ -355,8 +368,8 @@ impl CaptureOptions {
         [self.schema_names, self.field_names].map(|mode| mode.unwrap_or(default))
     }
 
-    /// The columns of a table's record key: those that `message.key.columns` selects, or else the primary key.
-    pub(crate) fn key_columns(&self, table: &TableName, columns: &[&str], primary_key: &[String]) -> Vec<String> {
+    /// The columns of a table's record key: those that `message.key.columns` selects, or else its `default`.
+    pub(crate) fn key_columns(&self, table: &TableName, columns: &[&str], default: &[String]) -> Vec<String> {
         let mut key: Vec<String> = Vec::new();
         for pattern in &self.key_patterns {
             for column in columns.iter().filter(|column| pattern.matches(&qualified(table, column))) {
@@ -365,7 +378,7 @@ impl CaptureOptions {
                 }
             }
         }
-        if key.is_empty() { primary_key.to_vec() } else { key }
+        if key.is_empty() { default.to_vec() } else { key }
     }
 }
 
@@ -397,7 +410,7 @@ fn adjustment(name: &str, value: &str) -> Result<Adjustment, OptionError> {
 
 fn delete_handling(name: &str, value: &str) -> Result<DeleteHandling, OptionError> {
     let modes = [
-        ("tombstone", DeleteHandling::Tombstone),
+        ("tombstone", DeleteHandling::NullValue),
         ("delete-to-tombstone", DeleteHandling::Tombstone),
         ("drop", DeleteHandling::Drop),
         ("rewrite", DeleteHandling::Rewrite),

@@ -80,21 +80,59 @@ pub enum PoisonContent<'a> {
     MessageCut(&'a Bytes),
 }
 
-impl PoisonContent<'_> {
-    /// Whether the value at `position` was too large to be kept.
-    fn lacks(&self, position: usize) -> bool {
-        match self {
-            PoisonContent::Row { row, .. } => {
-                matches!(row.get(position), Some(Cell::TooLarge { .. } | Cell::Binary(_)))
-            }
-            PoisonContent::Message(_) => false,
-            PoisonContent::MessageCut(_) => true,
-        }
+/// A change of a captured table that cannot be published. The fields that a [`Poison`] has too mean the same.
+#[derive(Debug)]
+pub(crate) struct ChangePoison<'a> {
+    pub(crate) source: &'a str,
+    pub(crate) reason: &'a str,
+    pub(crate) table: &'a str,
+    pub(crate) commit_lsn: Lsn,
+    pub(crate) ordinal: u64,
+    pub(crate) commit_time_ms: i64,
+    /// The value of the member `op`.
+    pub(crate) operation: &'static str,
+    /// The objects that take the place of `row`, each with its name and its columns.
+    pub(crate) sections: Vec<(&'static str, Vec<(&'a str, Cell)>)>,
+    pub(crate) id: Option<Bytes>,
+    pub(crate) key: Option<Bytes>,
+}
+
+impl ChangePoison<'_> {
+    pub(crate) fn dead_letter(&self, topic: &str) -> OutboxEvent {
+        let ChangePoison { source, reason, table, commit_lsn, ordinal, commit_time_ms, .. } = *self;
+        let content = PoisonContent::Message(&Bytes::new());
+        let poison = Poison { source, reason, table, commit_lsn, ordinal, commit_time_ms, content };
+        let sections = self.sections.iter().map(|(section, columns)| {
+            (*section, columns.iter().map(|(name, cell)| Part::of_cell((*name).into(), cell)).collect())
+        });
+        let value = value(&poison, Some(self.operation), sections.collect());
+        record(topic, &poison, Readable { id: self.id.clone(), key: self.key.clone(), ..Readable::default() }, value)
     }
 }
 
-/// One column's or member's name and text; none is null.
-type Part<'a> = (Cow<'a, str>, Option<Cow<'a, str>>);
+/// A column or a member.
+struct Part<'a> {
+    name: Cow<'a, str>,
+    /// `None` is null.
+    text: Option<Cow<'a, str>>,
+    /// Whether the value was too large to be kept.
+    is_cut: bool,
+}
+
+/// The name of an object in the value, and its members.
+type Section<'a> = (&'static str, Vec<Part<'a>>);
+
+impl<'a> Part<'a> {
+    fn of_cell(name: Cow<'a, str>, cell: &'a Cell) -> Part<'a> {
+        let text = match cell {
+            Cell::Null | Cell::Unchanged => None,
+            Cell::Text(text) => Some(shown(text)),
+            Cell::TooLarge { .. } => Some("".into()),
+            Cell::Binary(bytes) => Some(hexadecimal(bytes)),
+        };
+        Part { name, text, is_cut: matches!(cell, Cell::TooLarge { .. } | Cell::Binary(_)) }
+    }
+}
 
 /// What the row says about itself, as far as it can be read.
 #[derive(Default)]
@@ -107,6 +145,10 @@ pub(super) struct Readable {
 }
 
 pub(super) fn build(topic: &str, poison: &Poison<'_>, readable: Readable) -> OutboxEvent {
+    record(topic, poison, readable, value(poison, None, vec![section(&poison.content)]))
+}
+
+fn record(topic: &str, poison: &Poison<'_>, readable: Readable, value: String) -> OutboxEvent {
     let reason = cut(poison.reason, REASON_BYTES_MAX);
     let text = |text: String| Some(Bytes::from(text));
     let mut headers = Vec::with_capacity(7);
@@ -125,57 +167,63 @@ pub(super) fn build(topic: &str, poison: &Poison<'_>, readable: Readable) -> Out
         topic: topic.into(),
         partition: None,
         key: readable.key.filter(|key| key.len() <= KEY_BYTES_MAX),
-        value: Some(value(poison, reason).into()),
+        value: Some(value.into()),
         headers,
         trace: readable.trace,
         timestamp_ms: poison.commit_time_ms,
     }
 }
 
-fn value(poison: &Poison<'_>, reason: &str) -> String {
-    let (member, mut parts) = parts(&poison.content);
+/// With an `operation`, the names in `truncated` have their section as a prefix.
+fn value(poison: &Poison<'_>, operation: Option<&str>, mut sections: Vec<Section<'_>>) -> String {
     // A name that is cut stands in `truncated` too, so it counts twice.
-    let name_length = |name: &str| 2 * json::string_length(name) + 16;
-    let mut names = 0;
-    let mut has_room = |(name, _): &Part<'_>| {
-        names += name_length(name);
-        names <= NAMES_BYTES_MAX
-    };
-    let named = parts.iter().take_while(|part| has_room(part)).count();
-    let left_out = parts.split_off(named).len();
+    let name_length = |name: &str| 2 * json::string_length(name) + operation.map_or(16, |_| 24);
+    let (mut names, mut left_out) = (0, 0);
+    for (_, parts) in &mut sections {
+        let mut has_room = |part: &Part<'_>| {
+            names += name_length(&part.name);
+            names <= NAMES_BYTES_MAX
+        };
+        let named = parts.iter().take_while(|part| has_room(part)).count();
+        left_out += parts.split_off(named).len();
+    }
     let mut json = String::from("{\"reason\":");
-    json::push_string(&mut json, reason);
+    json::push_string(&mut json, cut(poison.reason, REASON_BYTES_MAX));
     json.push_str(",\"source\":");
     json::push_string_cut(&mut json, poison.source, FRAME_BYTES / 4);
     json.push_str(",\"table\":");
     json::push_string_cut(&mut json, poison.table, FRAME_BYTES / 4);
     // Writing to a String cannot fail.
-    let _ = write!(json, ",\"commitLsn\":\"{}\",\"ordinal\":{},\"{member}\":{{", poison.commit_lsn, poison.ordinal);
+    let _ = write!(json, ",\"commitLsn\":\"{}\",\"ordinal\":{}", poison.commit_lsn, poison.ordinal);
+    json.extend(operation.map(|operation| format!(",\"op\":\"{operation}\"")));
     let room = DEAD_LETTER_VALUE_BYTES_MAX - 6 * REASON_BYTES_MAX - FRAME_BYTES - names.min(NAMES_BYTES_MAX);
-    let lengths = parts.iter().map(|(_, text)| text.as_deref().map_or(0, json::string_length));
-    let share = fair_share(lengths.collect(), room);
+    let texts = sections.iter().flat_map(|(_, parts)| parts).map(|part| part.text.as_deref());
+    let share = fair_share(texts.map(|text| text.map_or(0, json::string_length)).collect(), room);
     let mut truncated = Vec::new();
-    for (position, (name, text)) in parts.iter().enumerate() {
-        if position > 0 {
-            json.push(',');
-        }
-        json::push_string(&mut json, name);
-        json.push(':');
-        match text {
-            None => json.push_str("null"),
-            Some(text) => {
-                if json::push_string_cut(&mut json, text, share) || poison.content.lacks(position) {
-                    truncated.push(name);
+    for (section, parts) in sections {
+        let _ = write!(json, ",\"{section}\":{{");
+        for (position, Part { name, text, is_cut }) in parts.into_iter().enumerate() {
+            if position > 0 {
+                json.push(',');
+            }
+            json::push_string(&mut json, &name);
+            json.push(':');
+            match text {
+                None => json.push_str("null"),
+                Some(text) => {
+                    if json::push_string_cut(&mut json, &text, share) || is_cut {
+                        truncated.push(if operation.is_some() { format!("{section}.{name}").into() } else { name });
+                    }
                 }
             }
         }
+        json.push('}');
     }
-    json.push('}');
     let left_out = (left_out > 0).then(|| Cow::Owned(format!("{left_out} more")));
-    truncated.extend(&left_out);
+    truncated.extend(left_out);
     if !truncated.is_empty() {
         json.push_str(",\"truncated\":[");
-        for (position, name) in truncated.into_iter().enumerate() {
+        for (position, name) in truncated.iter().enumerate() {
             if position > 0 {
                 json.push(',');
             }
@@ -188,23 +236,18 @@ fn value(poison: &Poison<'_>, reason: &str) -> String {
 }
 
 /// What the value shows, each part with its name, and the name of all of them.
-fn parts<'a>(content: &PoisonContent<'a>) -> (&'static str, Vec<Part<'a>>) {
+fn section<'a>(content: &PoisonContent<'a>) -> Section<'a> {
+    let message = |text, is_cut| ("message", vec![Part { name: "content".into(), text: Some(text), is_cut }]);
     match *content {
         PoisonContent::Row { layout, row } => {
             let name = |index: usize| match layout.columns.get(index) {
                 Some(name) => Cow::Borrowed(&**name),
                 None => Cow::Owned(format!("column {}", index + 1)),
             };
-            let text = |cell: &'a Cell| match cell {
-                Cell::Null | Cell::Unchanged => None,
-                Cell::Text(text) => Some(shown(text)),
-                Cell::TooLarge { .. } => Some("".into()),
-                Cell::Binary(bytes) => Some(hexadecimal(bytes)),
-            };
-            ("row", row.iter().enumerate().map(|(index, cell)| (name(index), text(cell))).collect())
+            ("row", row.iter().enumerate().map(|(index, cell)| Part::of_cell(name(index), cell)).collect())
         }
-        PoisonContent::Message(content) => ("message", vec![("content".into(), Some(shown(content)))]),
-        PoisonContent::MessageCut(begun) => ("message", vec![("content".into(), Some(String::from_utf8_lossy(begun)))]),
+        PoisonContent::Message(content) => message(shown(content), false),
+        PoisonContent::MessageCut(begun) => message(String::from_utf8_lossy(begun), true),
     }
 }
 

@@ -31,6 +31,7 @@ pub(crate) mod value;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use dead_letter::ChangePoison;
 pub use dead_letter::{DEAD_LETTER_VALUE_BYTES_MAX, Poison, PoisonContent};
 pub use error::RouteError;
 pub use event::{Header, OutboxEvent};

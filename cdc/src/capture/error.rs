@@ -1,0 +1,57 @@
+//! The reasons why a table or one of its changes cannot be published. No message contains a column's value.
+
+use thiserror::Error;
+
+use super::avro::{MismatchError, NameError};
+use super::mapping::ValueError;
+use crate::postgres::TableName;
+
+/// A table that does not fit the options. Columns are named `schema.table.column`.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub(crate) enum LayoutError {
+    #[error(
+        "the changes of {table} lack the key column {column}. Publish that column, or select columns that the changes have with message.key.columns"
+    )]
+    MissingKey { table: TableName, column: String },
+    #[error(
+        "{option} matches {column}, which is part of the record key, and keys are not masked. Remove the column from the mask, or choose another key with message.key.columns"
+    )]
+    MaskedKey { option: String, column: String },
+    #[error("`{pattern}` in {option} matches no column of a captured table. Entries have the form schema.table.column")]
+    UnusedPattern { option: String, pattern: String },
+    #[error(
+        "{column} is neither masked nor excluded, but may be the same column as {former}, which is. Add {column} to the mask or to column.exclude.list, and keep both names until the earlier changes are published"
+    )]
+    RenamedSecret { column: String, former: String },
+    #[error(
+        "the records of {table} would have two fields named {field:?}. Exclude or rename a column, or change field.name.adjustment.mode or add.fields"
+    )]
+    DuplicateField { table: TableName, field: String },
+    #[error("{0} and {1} would share the topic {2}. Rename one, or capture it with another connector and topic.prefix")]
+    SharedTopic(TableName, TableName, String),
+    #[error("the records of {0} cannot be written as Avro: {1}")]
+    AvroName(TableName, NameError),
+}
+
+/// A change that cannot become records; `on.error` decides what happens to it.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+pub(crate) enum ChangeError {
+    #[error(transparent)]
+    Value(#[from] ValueError),
+    #[error(transparent)]
+    Avro(#[from] MismatchError),
+    #[error(
+        "a value of {bytes} bytes in column {column:?} makes the change larger than max.row.bytes; raise max.row.bytes and the topic's max.message.bytes"
+    )]
+    TooLarge { column: String, bytes: usize },
+    #[error("column {0:?} is not valid text in the database's encoding; correct the row, or exclude the column")]
+    NotText(String),
+    #[error("the change has no value for the required column {0:?}; set REPLICA IDENTITY FULL on the table")]
+    MissingValue(String),
+    #[error(
+        "the key column {0:?} was not part of the table's replica identity, so the row's earlier key is unknown; set REPLICA IDENTITY FULL on the table"
+    )]
+    KeyNotInIdentity(String),
+    #[error("the row has {found} columns, but its table has {expected}")]
+    ColumnCount { expected: usize, found: usize },
+}
