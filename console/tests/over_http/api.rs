@@ -1,8 +1,11 @@
 //! The page's JSON.
 
+use std::sync::Arc;
+
+use pillion_console::{Console, ConsoleConfig, ConsoleOptions};
 use serde_json::{Value, json};
 
-use crate::scene::{Scene, connector};
+use crate::scene::{Scene, connector, get};
 
 const HOSTILE: &str = "<img src=x onerror=alert(1)>";
 
@@ -119,5 +122,44 @@ async fn a_connectors_password_is_nowhere() {
     let described = scene.get("/api/connector?name=shop").await.json();
     assert_eq!(described["slotName"], "pillion");
     assert!(described["health"]["error"].as_str().unwrap().contains("127.0.0.1"), "{described}");
+    scene.stop().await;
+}
+
+#[tokio::test]
+async fn a_process_is_not_ready_before_its_connectors_are_registered() {
+    let (mut config, mut options) = (ConsoleConfig::default(), ConsoleOptions::default());
+    config.set("ui.listen", "127.0.0.1:0").unwrap();
+    options.awaits_start = true;
+    let console = Console::start_with(&config, &options).await.unwrap().unwrap();
+    for path in ["/readyz", "/readyz?part=connectors", "/readyz?part=outbox", "/readyz?part=broker"] {
+        assert_eq!(get(&console, path).await.status, 503, "{path}");
+    }
+    console.watched().connector_started(connector("shop"));
+    console.watched().started();
+    assert_eq!(get(&console, "/readyz").await.json()["reasons"][0]["part"], "connector shop");
+    assert_eq!(get(&console, "/readyz?part=broker").await.status, 200);
+    console.stop().await;
+}
+
+#[tokio::test]
+async fn a_table_connector_shows_no_secrets_and_replays_no_dead_letters() {
+    let scene = Scene::new(&[("ui.allow.writes", "true")]).await;
+    let mut tables = connector("shop");
+    for (key, value) in [
+        ("capture", "tables"),
+        ("column.mask.hash.v2.MD5.with.salt.hunter2", "public.customers.email"),
+        ("schema.registry.url", "http://me:hunter2@127.0.0.1:1"),
+    ] {
+        Arc::make_mut(&mut tables.config).set(key, value).unwrap();
+    }
+    scene.console.watched().connector_started(tables);
+    for path in ["/api/connector?name=shop", "/api/captured-tables?connector=shop", "/api/overview", "/metrics"] {
+        let answer = scene.get(path).await;
+        assert!(answer.status == 200 && !answer.body.contains("hunter2"), "{path}: {}", answer.body);
+    }
+    assert_eq!(scene.get("/api/connectors").await.json()["connectors"][0]["capture"], "tables");
+    let replay = json!({ "connector": "shop", "partition": 0, "offset": 0 });
+    let refused = scene.post("/api/dead-letters/replay", replay).await;
+    assert!(refused.status == 400 && refused.body.contains("pillion cdc snapshot"), "{refused:?}");
     scene.stop().await;
 }

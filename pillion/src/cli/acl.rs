@@ -36,12 +36,13 @@ pub(super) struct Arguments {
 enum Command {
     #[command(alias = "ls")]
     List(List),
-    /// Allow a user to consume, produce, run the outbox connector, or perform single operations
+    /// Allow a user to consume, produce, run a connector, or perform single operations
     #[command(aliases = ["allow", "add", "create"], after_help = "\
 Examples:
   pillion acl grant billing --consume orders --group billing
   pillion acl grant shop --produce 'orders.*' --transactional-id 'shop-*'
   pillion acl grant outbox --connector --dry-run
+  pillion acl grant cdc --connector --topic-prefix pillion    for --capture tables
   pillion acl grant monitor --operation describe --topic '*' --group '*' --cluster
 
 A name that ends with * is a prefix, and * alone is every name. Quote it for the shell.")]

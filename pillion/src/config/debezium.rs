@@ -4,10 +4,14 @@
 //! Connect's JSON, connector properties ─┐
 //! Debezium Server's properties         ─┴─ Connect's keys, placeholders resolved ─ transforms, converters, other keys
 //! ```
+//! A file that defines the outbox event router becomes an outbox connector, and any other a table connector.
+//!
 //! Invariant: every key is translated, listed as ignored, or refused by name; where the file is silent, Debezium's
 //! default applies. Messages name keys and never repeat their values, which may be secrets.
 
+mod capture;
 mod converters;
+mod formats;
 mod known;
 mod placeholders;
 mod server;
@@ -26,14 +30,14 @@ use placeholders::Environment;
 
 pub(super) use syntax::{is_properties, json, names_connector_class};
 
-/// Debezium's defaults, where they differ from pillion's. It sends no `type` header and does not route emitted messages.
-const DEFAULTS: [(&str, &str); 5] = [
-    (SLOT_NAME, "debezium"),
-    (PUBLICATION_NAME, "dbz_publication"),
-    (SNAPSHOT, "initial"),
-    ("table.fields.additional.placement", ""),
-    (keys::MESSAGE_PREFIX, "none"),
-];
+/// Debezium's defaults, where they differ from pillion's.
+const DEFAULTS: [(&str, &str); 2] = [(SLOT_NAME, "debezium"), (PUBLICATION_NAME, "dbz_publication")];
+/// The same for an outbox. Debezium sends no `type` header and does not route emitted messages.
+const OUTBOX_DEFAULTS: [(&str, &str); 3] =
+    [(SNAPSHOT, "initial"), ("table.fields.additional.placement", ""), (keys::MESSAGE_PREFIX, "none")];
+
+/// The endings of the keys for which an empty value has a meaning.
+const MAY_BE_EMPTY: [&str; 3] = ["ssl.endpoint.identification.algorithm", ".add.fields.prefix", ".add.headers.prefix"];
 
 /// The translation of a file.
 #[derive(Debug, Default)]
@@ -70,9 +74,16 @@ pub(super) fn translate(pairs: Pairs, text: &str) -> DebeziumFile {
         }
     }
     translation.connector();
-    let tables = tables::translate(&mut translation);
-    transforms::translate(&mut translation, &tables);
-    converters::check(&mut translation);
+    translation.is_outbox = translation.defines_router();
+    if translation.is_outbox {
+        translation.outbox_snapshot();
+        let tables = tables::translate(&mut translation);
+        transforms::translate(&mut translation, &tables);
+        converters::check(&mut translation);
+        OUTBOX_DEFAULTS.into_iter().for_each(|(key, value)| translation.set_default(key, value));
+    } else {
+        capture::translate(&mut translation);
+    }
     translation.other_keys();
     translation.finish()
 }
@@ -94,6 +105,7 @@ fn environment() -> Environment {
 #[derive(Default)]
 struct Translation {
     is_server: bool,
+    is_outbox: bool,
     /// The text of the file.
     text: String,
     /// The entries that no step has taken yet, by Kafka Connect's keys.
@@ -103,13 +115,13 @@ struct Translation {
 }
 
 impl Translation {
-    /// Adds an entry. An empty value counts as unset, except where it turns host name verification off.
+    /// Adds an entry. An empty value counts as unset, except for the keys of [`MAY_BE_EMPTY`].
     fn load(&mut self, key: String, mut entry: Entry) {
         if let Ok(value) = &mut entry.value {
             if !key.ends_with("password") {
                 *value = value.trim().to_owned();
             }
-            if value.is_empty() && !key.ends_with("ssl.endpoint.identification.algorithm") {
+            if value.is_empty() && !MAY_BE_EMPTY.iter().any(|ending| key.ends_with(ending)) {
                 return;
             }
         }
@@ -158,14 +170,14 @@ impl Translation {
     }
 
     fn refuse(&mut self, name: &str, reason: &str) {
-        self.file.problems.push(format!("{name}: {reason}"));
+        self.file.problems.push(format!("{}: {reason}", redaction::without_salt(name)));
     }
 
     fn warn(&mut self, warning: String) {
         self.file.warnings.push(warning);
     }
 
-    /// The keys that choose the connector and how it starts.
+    /// The keys that choose the connector.
     fn connector(&mut self) {
         if let Some((name, class)) = self.take("connector.class")
             && !matches!(simple_name(&class), "PostgresConnector" | "Postgres")
@@ -179,6 +191,16 @@ impl Translation {
                     .to_owned(),
             );
         }
+    }
+
+    /// Whether a transform is the outbox router. One that `transforms` does not list counts too, and is refused later:
+    /// publishing an outbox as a table is not what such a file's author means.
+    fn defines_router(&self) -> bool {
+        let is_type = |key: &&String| keys::fits(key, "transforms.*.type");
+        self.entries.keys().filter(is_type).filter_map(|key| self.peek(key)).any(|class| class.ends_with("EventRouter"))
+    }
+
+    fn outbox_snapshot(&mut self) {
         if let Some(Entry { name, value }) = self.entries.remove("snapshot.mode") {
             let value = value.and_then(|mode| match mode.to_lowercase().as_str() {
                 "initial" | "exported" | "when_needed" => Ok("initial".to_owned()),
@@ -193,15 +215,21 @@ impl Translation {
 
     /// Everything that no step has taken.
     fn other_keys(&mut self) {
+        let handling = if self.is_outbox { known::handling } else { capture::handling };
         for (key, entry) in std::mem::take(&mut self.entries) {
-            match known::handling(&key, entry.value.as_deref().unwrap_or_default()) {
-                Handling::Setting(key) => self.set(key, entry),
-                Handling::Unusable(key, reason) => self.set(key, Entry { value: Err(reason.to_owned()), ..entry }),
-                Handling::Ignored => self.ignored.push(entry.name),
-                Handling::IgnoredWith(note) => self.warn(format!("{} is ignored: {note}", entry.name)),
-                Handling::Refused(known::UNKNOWN) => self.refuse(&self.printable_name(&entry), known::UNKNOWN),
-                Handling::Refused(reason) => self.refuse(&entry.name, reason),
-            }
+            let handling = handling(&key, entry.value.as_deref().unwrap_or_default());
+            self.apply(entry, handling);
+        }
+    }
+
+    fn apply(&mut self, entry: Entry, handling: Handling) {
+        match handling {
+            Handling::Setting(key) => self.set(key, entry),
+            Handling::Unusable(key, reason) => self.set(key, Entry { value: Err(reason.to_owned()), ..entry }),
+            Handling::Ignored => self.ignored.push(entry.name),
+            Handling::IgnoredWith(note) => self.warn(format!("{} is ignored: {note}", entry.name)),
+            Handling::Refused(known::UNKNOWN) => self.refuse(&self.printable_name(&entry), known::UNKNOWN),
+            Handling::Refused(reason) => self.refuse(&entry.name, reason),
         }
     }
 
@@ -215,8 +243,10 @@ impl Translation {
         }
         if !self.ignored.is_empty() {
             self.ignored.sort();
-            let keys = self.ignored.join(", ");
-            self.warn(format!("ignored, because they do not change the outbox's records: {keys}"));
+            self.ignored.dedup();
+            let keys: Vec<String> = self.ignored.iter().map(|name| redaction::without_salt(name)).collect();
+            let records = if self.is_outbox { "the outbox's records" } else { "the records" };
+            self.warn(format!("ignored, because they do not change {records}: {}", keys.join(", ")));
         }
         self.file
     }

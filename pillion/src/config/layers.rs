@@ -123,8 +123,8 @@ impl Layers {
             match value {
                 Ok(value) => self.add(key, value, Origin::Debezium { path: path.to_owned(), key: name }),
                 Err(reason) => {
-                    let problem = format!("{name}: {reason}, or override {}", redaction::without_salt(key));
-                    self.unusable.insert(key, located(problem));
+                    let [name, shown] = [name.as_str(), key].map(redaction::without_salt);
+                    self.unusable.insert(key, located(format!("{name}: {reason}, or override {shown}")));
                 }
             }
         }

@@ -290,6 +290,107 @@ async fn other_files_keep_their_meaning_and_syntax_errors_quote_nothing() {
     read("c.json", format!(r#"{{"database.password": "{SECRET}",}}"#)).await.is_refused_with("line 1");
 }
 
+/// [`CONNECTOR`] without its router, and further lines, which are separated by blanks.
+fn tables_file(lines: &str) -> String {
+    let (without_router, _) = CONNECTOR.split_once("transforms=").unwrap();
+    format!("{without_router}{}\n", lines.replace(' ', "\n"))
+}
+
+const JSON_VALUES: &str = "value.converter=org.apache.kafka.connect.json.JsonConverter";
+const AVRO_VALUES: &str = "value.converter=io.confluent.connect.avro.AvroConverter \
+                           value.converter.schema.registry.url=http://me:invented-secret@registry:8081";
+const FLATTEN: &str = "transforms=flat transforms.flat.type=io.debezium.transforms.ExtractNewRecordState";
+
+#[tokio::test]
+async fn a_file_without_the_router_captures_tables() {
+    let defaults = [
+        ("capture", "tables"),
+        ("slot.name", "debezium"),
+        ("publication.name", "dbz_publication"),
+        ("topic.prefix", "shop"),
+        ("snapshot.mode", "initial"),
+    ];
+    let server = as_server(&tables_file("max.batch.size=9")) + "debezium.format.schemas.enable=false";
+    let server = read("application.properties", server).await;
+    server.has(&defaults);
+    server.has(&[("key.schemas.enable", "false"), ("value.schemas.enable", "false")]);
+    assert!(server.stderr.contains("do not change the records: debezium.source.max.batch.size"), "{}", server.stderr);
+    for (lines, expected) in [
+        ("poll.interval.ms=5".to_owned(), &defaults[..]),
+        (
+            "table.include.list= schema.whitelist=a".to_owned(),
+            &[("table.include.list", ".*"), ("schema.include.list", "a")],
+        ),
+        (
+            "slot.start.lsn=0/1 heartbeat.interval.ms=9".to_owned(),
+            &[("snapshot.mode", "no_data"), ("heartbeat.interval.ms", "9")],
+        ),
+        (format!("{JSON_VALUES} value.converter.schemas.enable=false"), &[("value.schemas.enable", "false")]),
+        (
+            format!("{AVRO_VALUES} value.converter.basic.auth.user.info=me:{SECRET}"),
+            &[("value.format", "avro"), ("schema.registry.url", "http://********@registry:8081")],
+        ),
+        (
+            format!(
+                "{FLATTEN} transforms.flat.add.fields=op transforms.flat.add.fields.prefix= transforms.flat.drop.tombstones=false"
+            ),
+            &[("flatten", "true"), ("add.fields", "op"), ("add.fields.prefix", "")],
+        ),
+        (
+            format!("column.mask.hash.v2.SHA-256.with.salt.{SECRET}=public.events.email"),
+            &[("column.mask.hash.v2.SHA-256.with.salt.********", "public.events.email")],
+        ),
+    ] {
+        read("c.properties", tables_file(&lines)).await.has(expected);
+    }
+}
+
+#[tokio::test]
+async fn a_key_that_would_change_a_tables_records_is_refused_by_name() {
+    let other_registry = AVRO_VALUES.replace("value", "key").replace("8081", "8082");
+    for (context, line) in [
+        ("", "topic.prefix="),
+        ("", "snapshot.mode=always"),
+        ("", "column.propagate.source.type=.*"),
+        ("", "topic.naming.strategy=com.example.Names"),
+        ("", "key.converter=org.apache.kafka.connect.storage.StringConverter"),
+        ("", "value.converter=io.apicurio.registry.utils.converter.AvroConverter"),
+        ("transforms=r", "transforms.r.type=org.apache.kafka.connect.transforms.RegexRouter"),
+        (FLATTEN, "transforms.flat.delete.handling.mode=rewrite"),
+        (FLATTEN, "transforms.flat.route.by.field=kind"),
+        (AVRO_VALUES, "value.converter.value.subject.name.strategy=a.RecordNameStrategy"),
+        (AVRO_VALUES, "value.converter.schema.registry.ssl.truststore.location=ca.jks"),
+        (&format!("{AVRO_VALUES} {other_registry}"), "value.converter.schema.registry.url=http://other"),
+    ] {
+        let outcome = read("c.properties", tables_file(&format!("{context} {line}"))).await;
+        outcome.is_refused_with(line.split_once('=').unwrap().0);
+    }
+}
+
+#[tokio::test]
+async fn no_message_contains_the_salt_of_a_mask() {
+    let key = format!("column.mask.hash.v2.SHA-256.with.salt.{SECRET}");
+    let variable = format!("PILLION_COLUMN_MASK_HASH_V2_MD5_WITH_SALT_{SECRET}");
+    let tables = "capture = 'tables'\ntable.include.list = 't'\n";
+    let assignment = format!("connector.a.{key}=t.c");
+    let flags = ["--set", &assignment, "--set", "connector.a.topic.prefix=a"];
+    let accepted = read_with("a.toml", tables, &flags, &[(&variable, "t.d")]).await;
+    accepted.has(&[("connector.a.column.mask.hash.v2.SHA-256.with.salt.********", "t.c")]);
+    for (name, content) in [
+        ("outbox.toml", format!("{key} = 't.c'")),
+        ("pattern.toml", format!("{tables}{key} = '('")),
+        ("algorithm.toml", format!("{tables}{} = 't.c'", key.replace("SHA", "SHH"))),
+        ("misspelt.toml", format!("{tables}{} = 't.c'", key.replace("column", "colum"))),
+        ("twice.toml", format!("{tables}{key} = 't.c'\n{key} = 't.d'")),
+        ("outbox.properties", format!("{CONNECTOR}{key}=t.c")),
+        ("unset.properties", tables_file(&format!("{key}=${{env:SHOP_UNSET}}"))),
+        ("comma.json", format!(r#"{{"{key}": "t.c",}}"#)),
+    ] {
+        // `read` checks the output for the secret.
+        assert!(read(name, content).await.settings.is_none(), "{name}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connector_continues_from_debeziums_slot_with_its_file() -> Result<()> {
     let postgres = Server::start().await?;

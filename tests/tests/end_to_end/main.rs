@@ -4,6 +4,7 @@
 
 mod audit;
 mod broker_spans;
+mod captured_tables;
 mod clients;
 mod collector;
 mod command_line;

@@ -14,14 +14,14 @@ use super::console::{console, get, post};
 use super::sidecar::output;
 
 /// `pillion run` with `on.failure=pause`.
-struct Running {
-    program: Program,
-    console: String,
+pub(super) struct Running {
+    pub(super) program: Program,
+    pub(super) console: String,
     _data: TempDir,
 }
 
 impl Running {
-    async fn start(postgres: &Server, arguments: &[&str]) -> Result<Running> {
+    pub(super) async fn start(postgres: &Server, arguments: &[&str]) -> Result<Running> {
         let data = tempfile::tempdir()?;
         let mut command = program::command("pillion")?;
         command.args(["run", "--postgres", &postgres.url(), "--listen", "127.0.0.1:0", "--set=on.failure=pause"]);
@@ -32,7 +32,7 @@ impl Running {
     }
 
     /// Runs a command against its broker, and returns the standard output.
-    async fn command(&self, arguments: &[&str]) -> Result<String> {
+    pub(super) async fn command(&self, arguments: &[&str]) -> Result<String> {
         let (code, stdout, stderr) = output(&[arguments, &["--bootstrap", self.program.first_line()]].concat()).await?;
         ensure!(code == 0, "{arguments:?}: {stdout}{stderr}");
         Ok(stdout)
@@ -42,7 +42,7 @@ impl Running {
         Ok(get(&self.console, &format!("/readyz{query}")).await?.starts_with("HTTP/1.1 200"))
     }
 
-    async fn until_ready(&self) -> Result<()> {
+    pub(super) async fn until_ready(&self) -> Result<()> {
         let ready = wait_for("readiness", || async { Ok(self.is_ready("").await?.then_some(())) });
         ready.await.with_context(|| self.program.log())
     }
@@ -53,13 +53,13 @@ impl Running {
         Ok(metrics.lines().find_map(|line| line.strip_prefix(&series)).context(series)?.parse()?)
     }
 
-    async fn until_metric(&self, name: &str, connector: &str, least: u64) -> Result<()> {
+    pub(super) async fn until_metric(&self, name: &str, connector: &str, least: u64) -> Result<()> {
         let reached = wait_for(name, || async { Ok((self.metric(name, connector).await? >= least).then_some(())) });
         reached.await.with_context(|| self.program.log())
     }
 }
 
-async fn insert(client: &Client, table: &str, aggregate: &str, key: &str, bytes: usize) -> Result<()> {
+pub(super) async fn insert(client: &Client, table: &str, aggregate: &str, key: &str, bytes: usize) -> Result<()> {
     let statement = format!(
         "INSERT INTO {table} (id, aggregatetype, aggregateid, type, payload)
          VALUES (gen_random_uuid(), '{aggregate}', '{key}', 'Placed', to_jsonb(repeat('x', {bytes})))"

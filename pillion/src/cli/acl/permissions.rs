@@ -33,7 +33,7 @@ pub(super) struct Permissions {
     /// Produce to these topics: WRITE, DESCRIBE and CREATE on them, and WRITE and DESCRIBE on each --transactional-id
     #[arg(long, value_name = "TOPIC", group = "action", value_delimiter = ',', value_parser = topic)]
     produce: Vec<AclResource>,
-    /// Run the outbox connector: its event topics, dead-letter topic, progress topic and transactional id
+    /// Run a connector: its event topics, dead-letter topic, progress topic and transactional id
     #[arg(long, group = "action")]
     connector: bool,
     /// Perform this operation, such as read, alter-configs or all, on each --topic, --group, --transactional-id and
@@ -71,19 +71,22 @@ pub(super) struct Permissions {
 #[derive(Debug, Args)]
 #[group(requires = "connector")]
 struct ConnectorNames {
-    /// Topics that events are routed to; can be repeated
+    /// The topic.prefix of a connector with capture=tables. It covers the topics of the tables, of transactions, of
+    /// heartbeats and of dead letters, in place of the outbox's
+    #[arg(long, value_name = "PREFIX", value_parser = topic_prefix, help_heading = CONNECTOR_HEADING)]
+    topic_prefix: Option<String>,
+    /// Topics that events are routed to; can be repeated [default without --topic-prefix: outbox.event.*]
     #[arg(
         long = "event-topic",
         value_name = "TOPIC",
-        default_value = "outbox.event.*",
         value_delimiter = ',',
         value_parser = topic,
         help_heading = CONNECTOR_HEADING
     )]
     event_topics: Vec<AclResource>,
-    /// The connector's dead.letter.topic
-    #[arg(long, value_name = "TOPIC", default_value = "outbox.dead-letter", value_parser = topic, help_heading = CONNECTOR_HEADING)]
-    dead_letter_topic: AclResource,
+    /// The connector's dead.letter.topic [default without --topic-prefix: outbox.dead-letter]
+    #[arg(long, value_name = "TOPIC", value_parser = topic, help_heading = CONNECTOR_HEADING)]
+    dead_letter_topic: Option<AclResource>,
     /// The connector's progress.topic.prefix
     #[arg(long, value_name = "PREFIX", default_value_t = KafkaOptions::default().progress_topic_prefix, help_heading = CONNECTOR_HEADING)]
     progress_topic_prefix: String,
@@ -175,7 +178,18 @@ impl ConnectorNames {
         let (progress, system) = (&self.progress_topic_prefix, self.system_id.as_deref().unwrap_or_default());
         let is_prefix = !progress.is_empty() && progress.chars().all(is_topic_character);
         ensure!(is_prefix, "--progress-topic-prefix: expected the start of a topic name, without *");
-        let written = self.event_topics.iter().chain([&self.dead_letter_topic]).cloned();
+        let literal = |name: String| AclResource::new(Topic, name, AclPatternType::Literal);
+        let defaults = match &self.topic_prefix {
+            Some(name) => {
+                [Some(prefix(Topic, format!("{name}."))), Some(literal(format!("__debezium-heartbeat.{name}")))]
+            }
+            None => [
+                self.event_topics.is_empty().then(|| prefix(Topic, "outbox.event.".to_owned())),
+                self.dead_letter_topic.is_none().then(|| literal("outbox.dead-letter".to_owned())),
+            ],
+        };
+        let written =
+            self.event_topics.iter().chain(&self.dead_letter_topic).cloned().chain(defaults.into_iter().flatten());
         let mut entries: Vec<Entry<'_>> = written.map(|topic| (topic, &[Write, Create, DescribeConfigs][..])).collect();
         entries.push((prefix(Topic, format!("{progress}{system}")), &[Read, Write, Create, DescribeConfigs]));
         entries.push((prefix(TransactionalId, format!("{TRANSACTIONAL_ID_PREFIX}{system}")), &[Write]));
@@ -222,6 +236,11 @@ fn topic(text: &str) -> Result<AclResource, &'static str> {
     let topic = resource(Topic, text)?;
     let is_valid = text.trim() == "*" || topic.name.chars().all(is_topic_character);
     if is_valid { Ok(topic) } else { Err("expected letters, digits, '.', '_' and '-', and * only at the end") }
+}
+
+fn topic_prefix(text: &str) -> Result<String, &'static str> {
+    let is_valid = !text.is_empty() && text.chars().all(is_topic_character);
+    is_valid.then(|| text.to_owned()).ok_or("expected letters, digits, '.', '_' and '-'")
 }
 
 fn is_topic_character(character: char) -> bool {

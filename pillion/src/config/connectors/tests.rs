@@ -194,3 +194,43 @@ fn one_connector_of_a_database_publishes_its_messages() {
         }
     }
 }
+
+const SHOP: &str = "postgres.url=postgresql://shop@db/shop";
+const CDC: [&str; 2] = ["connector.cdc.capture=tables", "connector.cdc.table.include.list=customers"];
+
+#[test]
+fn each_kind_of_connector_inherits_only_its_own_keys() {
+    let outbox =
+        [SHOP, "route.by.field=kind", "table.include.list=events", "dead.letter.topic=lost", "topic.prefix=shop"];
+    let configuration = read(&[&outbox[..], &CDC].concat()).unwrap();
+    assert_eq!(configuration.connector.unwrap().published_message_prefix(), Some("outbox"));
+    let tables = &configuration.named_connectors[0].config;
+    let names = [&tables.slot, &tables.publication, &tables.dead_letter_topic];
+    assert_eq!(names, ["pillion_cdc", "pillion_tables_cdc", "shop.dead-letter"]);
+    assert_eq!(configuration.warnings, [""; 0]);
+
+    let tables =
+        [SHOP, "capture=tables", "table.include.list=customers", "flatten=true", "connector.box.capture=outbox"];
+    let outbox = read(&tables).unwrap().named_connectors.remove(0).config;
+    assert_eq!((outbox.tables[0].to_string().as_str(), outbox.capture.is_enabled()), ("public.outbox", false));
+    let completed = ["capture=tables", ORDERS, "connector.orders.table.include.list=orders"];
+    assert!(read(&completed).unwrap().named_connectors[0].config.capture.is_enabled());
+}
+
+#[test]
+fn misplaced_keys_and_names_that_connectors_cannot_share_are_refused() {
+    let second = ["connector.two.capture=tables", "connector.two.table.include.list=orders"];
+    for (assignments, words) in [
+        (&["connector.cdc.route.by.field=kind"][..], "route.by.field applies only to an outbox"),
+        (&["flatten=maybe"], "connector cdc: flatten"),
+        (&["connector.cdc.slot.name=pillion"], "another slot.name"),
+        (&["connector.cdc.publication.name=pillion_outbox"], "another publication.name"),
+        (&["connector.cdc.topic.prefix=outbox"], "another dead.letter.topic"),
+        (&second, "another topic.prefix"),
+    ] {
+        let problems = problems(&[&[SHOP][..], &CDC, assignments].concat());
+        assert!(problems.len() == 1 && problems[0].contains(words), "{words} in {problems:?}");
+    }
+    assert!(problems(&[SHOP, "flatten=true"])[0].contains("flatten applies only to captured tables"));
+    assert!(problems(&[SHOP, "table.include.list=events", CDC[0]])[0].starts_with("connector cdc: table.include.list"));
+}

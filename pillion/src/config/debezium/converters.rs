@@ -40,15 +40,20 @@ pub(super) fn check(translation: &mut Translation) {
         );
         translation.refuse(&name, &reason);
     }
-    if let Some((name, class)) = header
-        && Converter::named(&class) != Converter::Text
-    {
-        translation.refuse(&name, "pillion writes headers as plain text; once consumers accept that, remove this key");
-    }
+    check_headers(translation, header);
     if let Some((name, class)) = value
         && let Some(reason) = value_difference(translation, &class, text)
     {
         translation.refuse(&name, &reason);
+    }
+}
+
+/// Refuses a header converter, given by its key's name and its class, that does not write plain text.
+pub(super) fn check_headers(translation: &mut Translation, converter: Option<(String, String)>) {
+    if let Some((name, class)) = converter
+        && Converter::named(&class) != Converter::Text
+    {
+        translation.refuse(&name, "pillion writes headers as plain text; once consumers accept that, remove this key");
     }
 }
 

@@ -1,6 +1,8 @@
 //! The keys of Debezium's PostgreSQL connector, of Kafka Connect and of Kafka's producer that need no other key to be
 //! understood. Debezium's are those of version 3.6.
 
+use pillion_cdc::ConnectorConfig;
+
 use super::transforms::is_router_option;
 use crate::config::keys::{self, Part, fits};
 
@@ -20,6 +22,7 @@ pub(super) enum Handling {
 
 pub(super) const UNKNOWN: &str = "pillion does not know this key and cannot determine whether it changes Debezium's \
                        output; correct it, or remove it if it has no effect on the output";
+const TABLES_ONLY: &str = "a file with the outbox event router does not capture ordinary tables; remove this key";
 const TYPES: &str = "pillion formats column types as docs/debezium.md lists them; remove this key if no key, header \
                      or payload has such a type";
 const COLUMNS: &str = "pillion publishes the router's columns unchanged; remove this key if it affects none of them";
@@ -218,6 +221,9 @@ pub(super) fn handling(key: &str, value: &str) -> Handling {
         return Handling::Ignored;
     }
     match keys::find(key) {
+        Some((key, _)) if key == keys::CAPTURE || ConnectorConfig::is_table_option(key) => {
+            Handling::Refused(TABLES_ONLY)
+        }
         Some((key, Part::Connector | Part::Process)) => Handling::Setting(key),
         Some((_, Part::Broker)) => Handling::Refused("a connector's file cannot set the broker's keys; use --set"),
         None => Handling::Refused(UNKNOWN),

@@ -1,6 +1,8 @@
 //! Debezium Server's `application.properties`: Quarkus profiles, overrides from the environment, and the prefixes
 //! under which it has Kafka Connect's keys.
 
+use pillion_cdc::ConnectorConfig;
+
 use super::placeholders::{self, Environment, environment_name};
 use super::{Entry, Pairs, Translation};
 use crate::config::keys;
@@ -33,6 +35,10 @@ pub(super) fn is_key(key: &str) -> bool {
 /// Loads the file's entries under Kafka Connect's keys.
 pub(super) fn load(pairs: Pairs, environment: &Environment, translation: &mut Translation) {
     let pairs = effective(pairs, environment);
+    // In an outbox's file, a key such as `topic.prefix` without Debezium's prefix is a variable of the file's own.
+    let is_outbox = pairs.values().any(|value| value.trim().ends_with("EventRouter"));
+    let is_for_tables = |name: &str| name == keys::CAPTURE || ConnectorConfig::is_table_option(name);
+    let is_pillions = |name: &str| keys::find(name).is_some() && !(is_outbox && is_for_tables(name));
     for (name, value) in &pairs {
         let entry = Entry { name: name.clone(), value: placeholders::resolve_server(name, value, &pairs, environment) };
         let renamed = PREFIXES.iter().find_map(|(own, connect)| Some(format!("{connect}{}", name.strip_prefix(own)?)));
@@ -43,7 +49,7 @@ pub(super) fn load(pairs: Pairs, environment: &Environment, translation: &mut Tr
                     translation.refuse(name, "pillion publishes to Kafka only; set it to kafka");
                 }
             }
-            None if keys::find(name).is_some() => translation.load(name.clone(), entry),
+            None if is_pillions(name) => translation.load(name.clone(), entry),
             None if name.starts_with("debezium.") && !is_key(name) => translation.load(name.clone(), entry),
             // Quarkus' settings, other profiles, other sinks, and the user's own variables.
             None => {

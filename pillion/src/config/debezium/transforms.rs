@@ -58,8 +58,8 @@ pub(super) fn translate(translation: &mut Translation, tables: &Tables) {
         }
     }
     if !is_routed {
-        let reason = "it lists no io.debezium.transforms.outbox.EventRouter; pillion publishes outbox events, not \
-                      Debezium's change events. Add the router if the table is an outbox";
+        let reason = "it lists no io.debezium.transforms.outbox.EventRouter, although the file defines a router. List \
+                      it if the table is an outbox, or remove its keys to publish Debezium's change events";
         translation.refuse(&list_name, reason);
     }
 }

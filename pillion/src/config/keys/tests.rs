@@ -71,6 +71,17 @@ fn keys_are_found_by_their_name_in_the_environment() {
 }
 
 #[test]
+fn a_mask_in_the_environment_keeps_the_case_of_its_salt() {
+    let hash = "column.mask.hash.v2.SHA-256.with.salt.Ab_c";
+    assert_eq!(variable("PILLION_COLUMN_MASK_HASH_V2_SHA_256_WITH_SALT_Ab_c"), Variable::Key(hash));
+    let named = variable("PILLION_CONNECTOR_A_B_COLUMN_MASK_HASH_V2_SHA_256_WITH_SALT_Ab_c");
+    assert_eq!(named, Variable::Named("a_b".to_owned(), hash));
+    assert_eq!(variable("PILLION_COLUMN_TRUNCATE_TO_8_CHARS"), Variable::Key("column.truncate.to.8.chars"));
+    assert_eq!(variable("PILLION_column_mask_hash_v2_MD5_with_salt_Ab"), Variable::Unknown);
+    assert!(capture::KEYS.iter().all(|key| ConnectorConfig::is_table_option(key.name)));
+}
+
+#[test]
 fn what_kubernetes_adds_for_a_service_called_pillion_is_ignored() {
     for name in [
         "PILLION_BROKER_SERVICE_HOST",

@@ -58,6 +58,20 @@ fn the_connectors_set_covers_its_own_names() {
 }
 
 #[test]
+fn a_topic_prefix_replaces_the_outboxs_topics_with_a_table_connectors() {
+    let written = |flags: &str| -> Vec<String> {
+        let topics = granted(flags).into_iter().filter(|acl| !acl.contains("progress"));
+        let mut topics: Vec<_> =
+            topics.filter_map(|acl| Some(acl.strip_prefix("WRITE on topic ")?.to_owned())).collect();
+        topics.sort();
+        topics
+    };
+    assert_eq!(written("--connector"), ["outbox.dead-letter", "prefix outbox.event."]);
+    assert_eq!(written("--connector --event-topic e --dead-letter-topic d"), ["d", "e"]);
+    assert_eq!(written("--connector --topic-prefix shop"), ["__debezium-heartbeat.shop", "prefix shop."]);
+}
+
+#[test]
 fn flags_that_would_have_no_effect_are_refused() {
     for flags in [
         "--topic t",
@@ -72,6 +86,8 @@ fn flags_that_would_have_no_effect_are_refused() {
         "--consume t --host example.com",
         "--consume t --event-topic e",
         "--connector --progress-topic-prefix=",
+        "--connector --topic-prefix shop*",
+        "--consume t --topic-prefix shop",
     ] {
         assert!(acls(AclPermission::Allow, flags).is_err(), "{flags}");
     }

@@ -1,0 +1,95 @@
+//! Captured tables as an operator sees them: in `pillion status`, the console's API and the metrics.
+
+use anyhow::{Context, Result};
+use pillion_test_postgres::Server;
+use pillion_tests::waiting::wait_for;
+use serde_json::{Value, json};
+
+use super::console::get;
+use super::paused::{Running, insert};
+
+const TABLES: &str = "CREATE TABLE customers (id int PRIMARY KEY, email text);
+                      CREATE TABLE orders (id int PRIMARY KEY);
+                      INSERT INTO customers VALUES (1, 'a@example.com'), (2, 'b@example.com')";
+
+/// The `capturedTables` of `pillion status`, once they satisfy `is_expected`.
+async fn until_listed(pillion: &Running, flags: &[&str], is_expected: impl Fn(&Value) -> bool) -> Result<Value> {
+    let arguments = [&["status", "--json", "--console", &pillion.console], flags].concat();
+    let listed = wait_for("the captured tables", || async {
+        let mut document: Value = serde_json::from_str(&pillion.command(&arguments).await?)?;
+        Ok(Some(document["capturedTables"].take()).filter(&is_expected))
+    });
+    listed.await.with_context(|| pillion.program.log())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_table_connector_runs_beside_an_outbox_and_reports_its_tables() -> Result<()> {
+    let postgres = Server::start().await?;
+    let client = postgres.connect().await?;
+    client.batch_execute(TABLES).await?;
+    let arguments = [
+        "--auto-init",
+        "--set=connector.cdc.capture=tables",
+        "--set=connector.cdc.table.include.list=customers,orders",
+        "--set=connector.cdc.column.mask.hash.v2.SHA-256.with.salt.pepper=public.customers.email",
+    ];
+    let mut pillion = Running::start(&postgres, &arguments).await?;
+    pillion.until_ready().await?;
+    until_listed(&pillion, &[], |tables| [0, 1].iter().all(|n| tables[n]["snapshot"]["state"] == "completed")).await?;
+    client.batch_execute("UPDATE customers SET email = 'c@example.com'; DELETE FROM customers WHERE id = 1").await?;
+    insert(&client, "outbox", "order", "42", 1).await?;
+    pillion.until_metric("published_events_total", "default", 1).await?;
+
+    let tables = until_listed(&pillion, &[], |tables| tables[0]["changes"]["delete"] == 1).await?;
+    assert_eq!(tables[0]["changes"], json!({ "create": 0, "update": 2, "delete": 1, "truncate": 0, "read": 2 }));
+    assert_eq!([&tables[0]["connector"], &tables[0]["topic"]], ["cdc", "pillion.public.customers"]);
+    assert_eq!(tables[1]["table"], "public.orders");
+    let screen = pillion.command(&["status", "--console", &pillion.console]).await?;
+    assert!(screen.contains("2 captured tables") && screen.contains("completed, 2 rows"), "{screen}");
+    let metrics = get(&pillion.console, "/metrics").await?;
+    for series in [
+        r#"pillion_table_changes_total{connector="cdc",table="public.customers",operation="update"} 2"#,
+        r#"pillion_connector_tables{connector="cdc"} 2"#,
+        r#"pillion_connector_unfinished_snapshots{connector="cdc"} 0"#,
+    ] {
+        assert!(metrics.lines().any(|line| line == series), "{series} in {metrics}");
+    }
+    assert!(!pillion.program.log().contains("pepper"));
+    pillion.program.terminate().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_sees_only_the_tables_whose_topics_it_may_describe() -> Result<()> {
+    const MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+    let postgres = Server::start().await?;
+    postgres.connect().await?.batch_execute(&format!("{TABLES}; INSERT INTO orders VALUES (1)")).await?;
+    let users =
+        format!(r#"--set=listener.name.plaintext.plain.sasl.jaas.config={MODULE} user_admin="s3" user_eve="s3";"#);
+    let arguments = [
+        "--auto-init",
+        "--capture=tables",
+        "--table=customers,orders",
+        "--set=listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT",
+        "--set=sasl.enabled.mechanisms=PLAIN",
+        "--set=authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "--set=super.users=User:admin",
+        &users,
+    ];
+    let mut pillion = Running::start(&postgres, &arguments).await?;
+    pillion.until_ready().await?;
+    let directory = tempfile::tempdir()?;
+    let [admin, eve] = ["admin", "eve"].map(|user| {
+        let file = directory.path().join(user);
+        let login = format!(r#"sasl.jaas.config={MODULE} username="{user}" password="s3";"#);
+        std::fs::write(&file, format!("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n{login}")).unwrap();
+        format!("--command-config={}", file.display())
+    });
+    let grant = ["acl", "grant", "eve", "--operation=describe", "--cluster", "--topic=pillion.public.orders", &admin];
+    pillion.command(&grant).await?;
+
+    until_listed(&pillion, &[&admin], |tables| [0, 1].iter().all(|n| tables[n]["snapshot"]["state"] == "completed"))
+        .await?;
+    let tables = until_listed(&pillion, &[&eve], |tables| tables[0].is_object()).await?;
+    assert_eq!((&tables[0]["table"], &tables[1]), (&json!("public.orders"), &Value::Null));
+    pillion.program.terminate().await
+}
