@@ -12,5 +12,6 @@ mod production;
 mod progress;
 mod refusals;
 mod scene;
+mod seeded_tables;
 mod sources;
 mod standby;

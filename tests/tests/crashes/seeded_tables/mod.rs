@@ -1,0 +1,221 @@
+//! The seeded test of table capture: writers, DDL and snapshots run while the connector is killed again and again.
+//!
+//! In the end, each key's events must be its committed changes, each snapshot record must be current at its place, and
+//! replaying the topics must give the tables ([`history`]). The connector runs concurrently, so a seed repeats the steps but
+//! not their timing. `KILLS` is the total number of kills, [`KILLS_PER_SEED`] on each database, and `SEED` the first seed.
+
+mod history;
+mod planted_faults;
+mod topics;
+mod workload;
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use futures_util::future::try_join_all;
+use pillion_test_postgres::Server;
+use pillion_tests::program::{self, Program};
+use pillion_tests::waiting::{PATIENCE, wait_for};
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+use tokio::process::Command;
+
+use self::history::History;
+use self::topics::Topics;
+
+/// The tables of schema.sql. The last two join the list later.
+const TABLES: [&str; 5] = ["plain", "whole", "parted", "unlisted", "unpublished"];
+const KILLS_PER_SEED: usize = 10;
+const WRITERS: usize = 3;
+/// A crash here is one of processes, so `fsync` can stay off. No standby exists: see `workload::commit_invisibly`.
+const SETTINGS: [&str; 4] =
+    ["fsync=off", "deadlock_timeout=30ms", "synchronous_standby_names=none", "synchronous_commit=local"];
+
+#[tokio::test]
+async fn replaying_the_topics_gives_the_tables_after_random_changes_and_kills() -> Result<()> {
+    let variable = |name: &str, default| match std::env::var(name) {
+        Ok(text) if !text.is_empty() => text.parse::<usize>().with_context(|| format!("{name} must be a number")),
+        _ => Ok(default),
+    };
+    let (first, kills) = (variable("SEED", 0)?, variable("KILLS", KILLS_PER_SEED)?);
+    for seed in first..first + kills.div_ceil(KILLS_PER_SEED) {
+        let (started, mut run) = (Instant::now(), Run::prepare(seed as u64).await?);
+        let outcome = run.run().await;
+        outcome.with_context(|| format!("{}\nrepeat it with `make capture-kills SEED={seed} KILLS=1`", run.log()))?;
+        println!("seed {seed} ok in {:.1?}: {}", started.elapsed(), run.topics.summary());
+    }
+    Ok(())
+}
+
+struct Run {
+    random: StdRng,
+    connector: Option<Program>,
+    /// The tables in `table.include.list`.
+    listed: BTreeMap<&'static str, History>,
+    /// The steps so far, and the logs of the connectors that were killed.
+    log: Vec<String>,
+    topics: Topics,
+    server: Server,
+}
+
+impl Run {
+    async fn prepare(seed: u64) -> Result<Run> {
+        let (server, topics) = tokio::try_join!(Server::start_with(&SETTINGS), Topics::start())?;
+        server.connect().await?.batch_execute(include_str!("schema.sql")).await?;
+        let random = StdRng::seed_from_u64(seed);
+        Ok(Run { random, connector: None, listed: BTreeMap::new(), log: Vec::new(), topics, server })
+    }
+
+    async fn run(&mut self) -> Result<()> {
+        let additions =
+            [0, 0, 0, self.random.random_range(1..KILLS_PER_SEED), self.random.random_range(1..KILLS_PER_SEED)];
+        for round in 0..KILLS_PER_SEED {
+            let added =
+                TABLES.into_iter().zip(additions).filter(|(_, at)| *at == round).map(|(table, _)| table).collect();
+            let is_over = Cell::new(false);
+            let mut writers = Vec::new();
+            for _ in 0..WRITERS {
+                writers.push(workload::write(
+                    self.server.connect().await?,
+                    StdRng::from_rng(&mut self.random),
+                    &is_over,
+                ));
+            }
+            let disturbances = async {
+                self.disturb(round, added).await?;
+                is_over.set(true);
+                Ok(())
+            };
+            tokio::try_join!(try_join_all(writers), disturbances)?;
+        }
+        self.start().await?;
+        self.check().await
+    }
+
+    /// Starts the connector with more tables, requests snapshots and alters tables at random moments, and kills it.
+    async fn disturb(&mut self, round: usize, added: Vec<&'static str>) -> Result<()> {
+        self.listed.extend(added.iter().map(|&table| (table, History::default())));
+        self.start().await?;
+        let client = self.server.connect().await?;
+        let position = client.query_one("SELECT last_value FROM journal_position_seq", &[]).await?.get(0);
+        self.listed
+            .iter_mut()
+            .filter(|(table, _)| added.contains(table))
+            .for_each(|(_, history)| history.captured_after = position);
+        for step in 0..self.random.random_range(1..=5) {
+            match self.random.random_range(0..3) {
+                0 => self.request_snapshot().await?,
+                _ => workload::alter(&client, &mut self.random, round * 10 + step).await?,
+            }
+            tokio::time::sleep(Duration::from_millis(self.random.random_range(0..150))).await;
+        }
+        if self.random.random_bool(0.1) {
+            self.log.push("--- PostgreSQL crashes".to_owned());
+            self.server.stop_immediately().await?;
+            self.server.restart().await?;
+            self.wait_until_streaming().await?;
+        }
+        self.ensure_is_running()?;
+        let mut connector = self.connector.take().context("a connector")?;
+        connector.kill().await?;
+        self.log.push(format!("{}\n--- killed", connector.log()));
+        Ok(())
+    }
+
+    fn command(&self, arguments: &[&str]) -> Result<Command> {
+        let mut command = program::command("pillion")?;
+        command.args(arguments).args(["--postgres", &self.server.url(), "--capture", "tables"]);
+        command.args(self.listed.keys().map(|table| format!("--table=public.{table}")));
+        Ok(command)
+    }
+
+    async fn start(&mut self) -> Result<()> {
+        let client = self.server.connect().await?;
+        let walsenders = "SELECT FROM pg_stat_replication";
+        wait_for("the last walsender to end", || async {
+            Ok(client.query(walsenders, &[]).await?.is_empty().then_some(()))
+        })
+        .await?;
+        let mut command = self.command(&["cdc", "--auto-init", "--bootstrap", self.topics.bootstrap()])?;
+        command.args(["--set=ui.listen=none", "--set=schemas.enable=false", "--set=skipped.operations=none"]);
+        command.arg(format!("--set=incremental.snapshot.chunk.size={}", [7, 20, 60].choose(&mut self.random).unwrap()));
+        self.connector = Some(Program::start_silent("the connector", command)?);
+        self.wait_until_streaming().await
+    }
+
+    async fn wait_until_streaming(&mut self) -> Result<()> {
+        let (client, deadline) = (self.server.connect().await?, Instant::now() + PATIENCE);
+        while client
+            .query("SELECT FROM pg_stat_replication WHERE state IN ('catchup', 'streaming')", &[])
+            .await?
+            .is_empty()
+        {
+            self.ensure_is_running()?;
+            ensure!(Instant::now() < deadline, "the connector does not stream");
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        Ok(())
+    }
+
+    fn ensure_is_running(&mut self) -> Result<()> {
+        ensure!(!self.connector.as_mut().context("a connector")?.has_ended()?, "the connector has stopped");
+        Ok(())
+    }
+
+    async fn request_snapshot(&mut self) -> Result<()> {
+        let table = workload::table(&mut self.random);
+        let range = (table != "parted" && self.random.random_bool(0.3)).then(|| self.random.random_range(0..200));
+        let mut command = self.command(&["cdc", "snapshot", &format!("public.{table}")])?;
+        let Some(history) = self.listed.get_mut(table) else { return Ok(()) };
+        self.log.push(format!("--- a snapshot of {table} is requested, from {range:?}"));
+        if let Some(from) = range {
+            command.args([format!("--from={from}"), format!("--to={}", from + 100)]);
+        } else {
+            let position =
+                self.server.connect().await?.query_one("SELECT (pg_current_wal_lsn() - '0/0')::int8", &[]).await?;
+            history.requested_after = position.get::<_, i64>(0).cast_unsigned();
+        }
+        let output = command.output().await?;
+        ensure!(output.status.success(), "cdc snapshot: {}", String::from_utf8_lossy(&output.stderr));
+        Ok(())
+    }
+
+    /// Reads until the topics are correct. They are incomplete before that, so a failure counts once no more records arrive.
+    async fn check(&mut self) -> Result<()> {
+        let client = self.server.connect().await?;
+        for (table, history) in &mut self.listed {
+            history.load(&client, table).await?;
+        }
+        let mut deadline = Instant::now() + PATIENCE;
+        loop {
+            if self.topics.poll().await? {
+                deadline = Instant::now() + PATIENCE;
+                if self.compare().is_ok() {
+                    break;
+                }
+            }
+            self.ensure_is_running()?;
+            if Instant::now() > deadline {
+                return self.compare();
+            }
+        }
+        // Records that arrive later must not make the topics wrong again.
+        self.connector.as_mut().context("a connector")?.terminate().await?;
+        self.topics.poll().await?;
+        self.compare()
+    }
+
+    fn compare(&self) -> Result<()> {
+        let check = |(table, history): (&&str, &History)| {
+            history.check(&self.topics.records[table]).with_context(|| format!("table {table}"))
+        };
+        self.listed.iter().try_for_each(check)
+    }
+
+    fn log(&self) -> String {
+        format!("{}\n{}", self.log.join("\n"), self.connector.as_ref().map(Program::log).unwrap_or_default())
+    }
+}
