@@ -4,6 +4,7 @@
 //! First stage of the connector. Invariant: nothing here decides what is confirmed; [`ReplicationSession::confirm`]
 //! is told.
 
+pub(crate) mod chunks;
 pub(crate) mod polling;
 pub(crate) mod replication;
 #[cfg(test)]

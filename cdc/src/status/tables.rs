@@ -56,6 +56,8 @@ pub enum TableSnapshotState {
     Pending,
     /// Its rows are being read.
     Running,
+    /// It cannot continue for now and is being retried. The log gives the cause.
+    Blocked,
     /// All of its rows are published.
     Completed,
     /// It was cancelled on request.
@@ -71,6 +73,7 @@ impl TableSnapshotState {
             Self::None => "none",
             Self::Pending => "pending",
             Self::Running => "running",
+            Self::Blocked => "blocked",
             Self::Completed => "completed",
             Self::Stopped => "stopped",
             Self::Skipped => "skipped",
@@ -132,6 +135,11 @@ pub(crate) struct TableCounters {
 impl TableCounters {
     pub(crate) fn add(&self, operation: TableOperation, changes: u64) {
         self.counts[operation as usize].fetch_add(changes, Ordering::Relaxed);
+    }
+
+    /// Keeps the row counts.
+    pub(crate) fn set_snapshot_state(&self, state: TableSnapshotState) {
+        self.snapshot.lock().state = state;
     }
 
     pub(crate) fn set_snapshot(&self, state: TableSnapshotState, rows_read: u64, rows_estimated: Option<u64>) {

@@ -1,5 +1,434 @@
-//! Snapshots of captured tables.
+//! Snapshots of captured tables, in chunks beside the stream. Pure: `source::chunks` runs the SQL.
+//!
+//! A chunk is the next rows in key order, read under one MVCC snapshot. The reader then commits a watermark message.
+//! When the stream reaches the watermark, the changes that the MVCC snapshot could not see are applied to the rows, and
+//! the rows are published in one transaction with the new cursor. The next chunk is read meanwhile.
+//!
+//! # Why the result is exact
+//!
+//! 1. Every transaction that a chunk sees committed before its watermark, so no row is ahead of the stream.
+//! 2. Every transaction before the watermark that a chunk does not see is in the [`Window`], so no row lags the stream.
+//!    The window opens before a table's first read, and that read waits for the table's current writers. They include
+//!    the commits that were streamed earlier but are not visible yet, and those that wrote before the table was
+//!    published. If the window could not keep a change, or the columns differ, the chunk is read again.
+//! 3. A row that keeps its key is in the range of exactly one chunk. The server compares the keys, and the scan starts
+//!    over if their order may have changed.
+//! 4. A row that gets its key during the scan is published by that change. If the change lacks TOASTed values, the key
+//!    is stored and read separately. If too many keys wait for that, the scan is repeated.
+//! 5. The [`State`] is committed with the records and the position that it describes. After a crash only unpublished
+//!    chunks are lost, and their watermarks are ignored.
 
 mod options;
+mod request;
+mod state;
+#[cfg(test)]
+mod tests;
+mod window;
 
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::catalog::{CapturedTable, UniqueIndex};
+use crate::postgres::TableName;
+use crate::postgres::pgoutput::{Cell, Change, Column};
+use options::Mode;
 pub(crate) use options::SnapshotOptions;
+pub(crate) use request::{REQUEST_PREFIX, Request};
+use state::{Job, Position, Scan};
+pub(crate) use state::{Key, KeyOrder, State};
+use window::Window;
+pub(crate) use window::{Visibility, column_indexes, row_bytes, stored_key};
+
+/// A chunk ends with the row that reaches this size in memory. Nothing is read ahead of such a chunk.
+pub(crate) const CHUNK_BYTES_MAX: usize = 3 << 20;
+/// The most chunks that wait for their watermarks.
+const HELD_MAX: usize = 2;
+/// The most tables with a cursor, which bounds the state. A second table is started only if the first is blocked.
+const STARTED_MAX: usize = 8;
+/// The delay after a table's first failure. It doubles up to a minute.
+const RETRY_DELAY: Duration = Duration::from_millis(250);
+
+/// An order to read one chunk and then commit its watermark.
+#[derive(Debug, Clone)]
+pub(crate) struct Read {
+    /// Identifies the outcome and the watermark.
+    pub(crate) id: u64,
+    pub(crate) table: Arc<CapturedTable>,
+    /// The order that the bounds belong to; `None` for a scan's first chunk.
+    pub(crate) order: Option<KeyOrder>,
+    pub(crate) lower: Bound<Key>,
+    /// Inclusive.
+    pub(crate) upper: Option<Key>,
+    pub(crate) wait: Wait,
+}
+
+/// What a read waits for before it takes its MVCC snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Wait {
+    Nothing,
+    /// The transactions that are writing to the table, for at most this long.
+    Writers(Duration),
+    /// A short delay, because the previous chunk could not be used.
+    Delay,
+}
+
+/// The outcome of a [`Read`].
+#[derive(Debug)]
+pub(crate) struct Rows {
+    pub(crate) rows: Vec<Vec<Cell>>,
+    pub(crate) bytes: usize,
+    pub(crate) visibility: Visibility,
+    pub(crate) order: KeyOrder,
+    /// The last row's key; `None` if the range has no more rows.
+    pub(crate) cursor: Option<Key>,
+    /// The read's upper bound, or else the table's largest key, so that inserts cannot prolong the scan.
+    pub(crate) end: Option<Key>,
+    pub(crate) rows_estimated: Option<u64>,
+}
+
+/// Why a [`Read`] failed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Failure {
+    /// The table no longer matches its description.
+    TableChanged,
+    /// The key has other columns, types or collations than the cursor.
+    OrderChanged,
+    /// The server does not accept a bound as a value of the key.
+    InvalidKey,
+    /// The text gives the cause and the fix.
+    Other(String),
+}
+
+/// Rows to publish as one unsplittable change, as they are at this position of the stream.
+#[derive(Debug)]
+pub(crate) struct Chunk {
+    pub(crate) table: Arc<CapturedTable>,
+    pub(crate) rows: Vec<Vec<Cell>>,
+    /// The indexes of the columns of a unique key.
+    pub(crate) key: Vec<usize>,
+    pub(crate) is_requested: bool,
+    /// Whether it is the first or the last chunk of its table's scan.
+    pub(crate) is_first: bool,
+    pub(crate) is_last: bool,
+    /// Whether it is too large to read another while it is published.
+    pub(crate) is_large: bool,
+}
+
+/// An event for the log and the status.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Notice {
+    Queued,
+    NoKey,
+    Published { rows: u64, rows_estimated: Option<u64>, is_first: bool, is_complete: bool },
+    Restarted(&'static str),
+    Stopped(&'static str),
+    Blocked(String),
+}
+
+/// The snapshots of one session.
+pub(crate) struct Snapshotter {
+    mode: Mode,
+    state: State,
+    tables: BTreeMap<u32, Arc<CapturedTable>>,
+    active: Option<Active>,
+    retries: BTreeMap<u32, Retry>,
+    last_id: u64,
+    notices: Vec<(TableName, Notice)>,
+}
+
+/// The table that is being read.
+struct Active {
+    oid: u32,
+    window: Window,
+    /// The read whose outcome is awaited.
+    reading: Option<Step>,
+    /// The chunks that wait for their watermarks, oldest first. The window is relative to the first.
+    held: VecDeque<(Step, Rows)>,
+    wait: Wait,
+}
+
+struct Step {
+    id: u64,
+    table: Arc<CapturedTable>,
+    /// Whether it reads one moved key instead of continuing the scan.
+    is_reread: bool,
+}
+
+#[derive(Default)]
+struct Retry {
+    failures: u32,
+    at: Duration,
+    reason: String,
+}
+
+/// The unique index by which a table is read. The replica identity comes first, because every change has its columns.
+pub(crate) fn scan_index(table: &CapturedTable) -> Option<&UniqueIndex> {
+    let details = &table.details;
+    let is_usable = |name: &String| {
+        table.columns.iter().any(|column| column.name == *name) && details.column(name).is_some_and(|c| !c.is_nullable)
+    };
+    let usable = details.unique_indexes.iter().filter(|index| index.columns.iter().all(is_usable));
+    usable.min_by_key(|index| (!index.is_identity, index.columns != details.primary_key))
+}
+
+/// The captured tables and the requests.
+impl Snapshotter {
+    /// `is_taken_over`: another connector has published the existing rows of `tables`.
+    pub(crate) fn new(options: &SnapshotOptions, state: State, tables: &[CapturedTable], is_taken_over: bool) -> Self {
+        let (active, retries, notices) = Default::default();
+        let mode = options.mode;
+        let mut snapshotter =
+            Snapshotter { mode, state, tables: BTreeMap::new(), active, retries, last_id: 0, notices };
+        snapshotter.set_tables(tables);
+        if is_taken_over || mode == Mode::NoData {
+            snapshotter.state.keep_only_requests();
+            snapshotter.notices.clear();
+            snapshotter.state.pending().collect::<Vec<_>>().into_iter().for_each(|oid| snapshotter.announce(oid));
+        }
+        snapshotter
+    }
+
+    /// Takes the current list. A table is snapshotted if its topic may lack rows that it has.
+    pub(crate) fn set_tables(&mut self, tables: &[CapturedTable]) {
+        let previous = std::mem::take(&mut self.tables);
+        // After a swap, the rows of the renamed table must not overwrite those of the one that has its name now.
+        let is_replaced = |table: &&CapturedTable| {
+            table.name != table.details.name && tables.iter().any(|other| other.details.name == table.name)
+        };
+        for table in tables.iter().filter(|table| !is_replaced(table)) {
+            let oid = table.details.oid;
+            if let Some(same) = previous.get(&oid).filter(|known| ***known == *table) {
+                self.tables.insert(oid, Arc::clone(same));
+                continue;
+            }
+            self.tables.insert(oid, Arc::new(table.clone()));
+            self.retries.remove(&oid);
+            if self.state.set_version(table, self.mode == Mode::InitialOnly) {
+                self.missed_changes(oid);
+            } else {
+                self.announce(oid);
+            }
+        }
+        for oid in self.state.retain_tables(|oid| self.tables.contains_key(&oid)) {
+            let stopped = Notice::Stopped("the table is no longer captured");
+            self.notices.extend(previous.get(&oid).map(|table| (table.name.clone(), stopped)));
+        }
+        self.retries.retain(|oid, _| self.tables.contains_key(oid));
+        self.active.take_if(|active| !self.tables.contains_key(&active.oid));
+    }
+
+    /// A change of the table `oid` did not reach its current topic, so the table has to be read from the start.
+    pub(crate) fn missed_changes(&mut self, oid: u32) {
+        if !self.tables.contains_key(&oid) {
+            return;
+        }
+        self.active.take_if(|active| active.oid == oid);
+        let mut job = self.state.job(oid).cloned().unwrap_or_default();
+        job.position = None;
+        if self.mode != Mode::NoData {
+            job.scans = [Scan::default()].into();
+        }
+        if !job.scans.is_empty() && self.state.job(oid) != Some(&job) {
+            *self.state.job_mut(oid) = job;
+            self.announce(oid);
+        }
+    }
+
+    /// # Errors
+    /// The reason for which the request is ignored.
+    pub(crate) fn request(&mut self, request: Request) -> Result<(), &'static str> {
+        let table = self.tables.values().find(|table| request.names(table)).ok_or("the table is not captured")?;
+        let oid = table.details.oid;
+        if request.stop {
+            self.state.remove_job(oid).ok_or("the table has no snapshot to stop")?;
+            self.active.take_if(|active| active.oid == oid);
+            self.notify(oid, Notice::Stopped("it was stopped on request"));
+            return Ok(());
+        }
+        let index = scan_index(table).ok_or("the table has no primary key or other usable unique index")?;
+        request.check_keys(index.columns.len())?;
+        self.state.add_scan(oid, Scan { from: request.from, to: request.to, is_requested: true })?;
+        self.retries.remove(&oid);
+        self.announce(oid);
+        Ok(())
+    }
+
+    /// The encoded state, if it has changed. It has to be part of the next commit.
+    pub(crate) fn take_state(&mut self) -> Option<String> {
+        self.state.take_encoded()
+    }
+
+    pub(crate) fn take_notices(&mut self) -> Vec<(TableName, Notice)> {
+        std::mem::take(&mut self.notices)
+    }
+
+    fn announce(&mut self, oid: u32) {
+        let is_running = self.active.as_ref().is_some_and(|active| active.oid == oid);
+        if self.state.job(oid).is_some() && !is_running {
+            self.notify(oid, if self.has_key(oid) { Notice::Queued } else { Notice::NoKey });
+        }
+    }
+
+    fn notify(&mut self, oid: u32, notice: Notice) {
+        self.notices.extend(self.tables.get(&oid).map(|table| (table.name.clone(), notice)));
+    }
+
+    fn has_key(&self, oid: u32) -> bool {
+        self.tables.get(&oid).is_some_and(|table| scan_index(table).is_some())
+    }
+}
+
+/// The reads.
+impl Snapshotter {
+    /// The next chunk to read, if any may be read now. `now` is the time since the session started.
+    pub(crate) fn next_read(&mut self, now: Duration) -> Option<Read> {
+        if self.active.is_none() {
+            let due = self.startable().filter(|(_, _, at)| *at <= now);
+            let (oid, failures, _) = due.min_by_key(|(_, failures, _)| *failures)?;
+            let wait = Wait::Writers(Duration::from_secs(5 << failures.min(6)));
+            self.active = Some(Active { oid, window: Window::default(), reading: None, held: VecDeque::new(), wait });
+        }
+        let active = self.active.as_mut()?;
+        let is_full = active.held.len() >= HELD_MAX || active.held.iter().any(|held| held.1.bytes >= CHUNK_BYTES_MAX);
+        if active.reading.is_some() || is_full {
+            return None;
+        }
+        let (job, table) = (self.state.job(active.oid)?, self.tables.get(&active.oid)?);
+        let rereads = active.held.iter().filter(|(step, _)| step.is_reread).count();
+        let moved = job.position.as_ref().and_then(|position| Some((position, position.moved.get(rereads)?)));
+        let (order, lower, upper) = match (moved, active.held.iter().rfind(|(step, _)| !step.is_reread), &job.position)
+        {
+            (Some((position, key)), ..) => (Some(&position.order), Bound::Included(key), Some(key)),
+            (None, Some((_, Rows { order, cursor, end, .. })), _)
+            | (None, None, Some(Position { order, cursor, end, .. })) => {
+                (Some(order), Bound::Excluded(cursor.as_ref()?), end.as_ref())
+            }
+            (None, None, None) => {
+                let scan = job.scans.front()?;
+                (None, scan.from.as_ref().map_or(Bound::Unbounded, Bound::Included), scan.to.as_ref())
+            }
+        };
+        self.last_id += 1;
+        let (id, wait) = (self.last_id, std::mem::replace(&mut active.wait, Wait::Nothing));
+        active.reading = Some(Step { id, table: Arc::clone(table), is_reread: moved.is_some() });
+        let (order, lower, upper) = (order.cloned(), lower.cloned(), upper.cloned());
+        Some(Read { id, table: Arc::clone(table), order, lower, upper, wait })
+    }
+
+    /// When [`next_read`](Self::next_read) will retry a table that failed.
+    pub(crate) fn retry_at(&self) -> Option<Duration> {
+        self.active.is_none().then(|| self.startable().map(|(.., at)| at).min())?
+    }
+
+    /// The tables that wait to be read, with their failures and the time of their next attempt.
+    fn startable(&self) -> impl Iterator<Item = (u32, u32, Duration)> {
+        let is_started = |oid: &u32| self.state.job(*oid).is_some_and(|job| job.position.is_some());
+        let may_start = self.state.pending().filter(is_started).count() < STARTED_MAX;
+        self.state
+            .pending()
+            .filter(move |oid| (may_start || is_started(oid)) && self.has_key(*oid))
+            .map(|oid| self.retries.get(&oid).map_or((oid, 0, Duration::ZERO), |retry| (oid, retry.failures, retry.at)))
+    }
+
+    /// Takes the rows of a read. They must arrive before its watermark does.
+    pub(crate) fn read(&mut self, id: u64, rows: Rows) {
+        let Some(active) = &mut self.active else { return };
+        let Some(step) = active.reading.take_if(|step| step.id == id) else { return };
+        if active.held.is_empty() {
+            active.window.advance(&rows.visibility);
+        }
+        active.held.push_back((step, rows));
+    }
+
+    /// A read or its watermark failed. Other tables are read while this one waits for its next attempt.
+    pub(crate) fn failed(&mut self, id: u64, failure: Failure, now: Duration) {
+        let is_own = |active: &mut Active| {
+            active.reading.iter().chain(active.held.iter().map(|(step, _)| step)).any(|step| step.id == id)
+        };
+        let Some(Active { oid, held, .. }) = self.active.take_if(is_own) else { return };
+        let retry = self.retries.entry(oid).or_default();
+        retry.at = now + (RETRY_DELAY * (1 << retry.failures.min(8))).min(Duration::from_secs(60));
+        retry.failures = retry.failures.saturating_add(1);
+        match failure {
+            Failure::TableChanged => {}
+            Failure::Other(reason) if reason == retry.reason => {}
+            Failure::Other(reason) => {
+                retry.reason.clone_from(&reason);
+                self.notify(oid, Notice::Blocked(reason));
+            }
+            Failure::InvalidKey | Failure::OrderChanged => {
+                if self.state.job_mut(oid).position.take().is_some() || !held.is_empty() {
+                    return self.notify(oid, Notice::Restarted("the table's key has changed"));
+                }
+                self.state.finish_scan(oid);
+                self.notify(oid, Notice::Stopped("the requested range has a value that is not valid for the key"));
+                self.announce(oid);
+            }
+        }
+    }
+}
+
+/// The stream. Changes and messages that an earlier session has published are not passed here.
+impl Snapshotter {
+    /// Takes a change of the table `oid` in the transaction `xid`, and returns whether it is to be published.
+    pub(crate) fn change(&mut self, name: &TableName, oid: u32, columns: &[Column], xid: u32, change: &Change) -> bool {
+        if self.tables.get(&oid).is_some_and(|table| table.name != *name) {
+            self.missed_changes(oid);
+        }
+        let Some(job) = self.state.job(oid) else { return self.mode != Mode::InitialOnly };
+        if let Some(moved) = job.position.as_ref().and_then(|position| position.incomplete_row(columns, change)) {
+            self.state.job_mut(oid).position.iter_mut().for_each(|position| position.reread(moved.clone()));
+        }
+        // A window that has overflowed is replaced, which waits for the writers again.
+        self.active.take_if(|active| active.oid == oid && !active.window.record(xid, columns, change));
+        self.mode != Mode::InitialOnly || self.has_key(oid)
+    }
+
+    /// Takes the watermark of the read `id`, and returns its chunk unless that has to be read again.
+    pub(crate) fn watermark(&mut self, id: u64) -> Option<Chunk> {
+        let active = self.active.as_mut()?;
+        active.held.front().filter(|(step, _)| step.id == id)?;
+        let (Step { table, is_reread, .. }, mut read) = active.held.pop_front()?;
+        let key = column_indexes(&table.columns, read.order.columns.iter());
+        let Some(key) = key.filter(|key| active.window.apply(&table.columns, key, &mut read.rows).is_some()) else {
+            (active.reading, active.held, active.wait) = (None, VecDeque::new(), Wait::Delay);
+            return None;
+        };
+        let oid = active.oid;
+        let Job { scans, position } = self.state.job_mut(oid);
+        let (is_first, is_requested) = (position.is_none(), scans.front().is_some_and(|scan| scan.is_requested));
+        let position = position.get_or_insert_with(Position::default);
+        if is_reread {
+            position.moved.pop_front();
+        } else {
+            (position.order, position.cursor, position.end) = (read.order, read.cursor, read.end);
+        }
+        // The key was not known when these changes arrived.
+        for (columns, change) in active.window.changes().filter(|_| is_first) {
+            position.incomplete_row(columns, change).into_iter().for_each(|moved| position.reread(moved));
+        }
+        if let Some((_, next)) = active.held.front() {
+            active.window.advance(&next.visibility);
+        }
+        position.rows += read.rows.len() as u64;
+        let (rows, is_over) = (position.rows, position.cursor.is_none() && position.moved.is_empty());
+        let is_last = is_over && !position.must_repeat;
+        self.retries.remove(&oid);
+        self.notify(
+            oid,
+            Notice::Published { rows, rows_estimated: read.rows_estimated, is_first, is_complete: is_last },
+        );
+        if is_last {
+            self.active = None;
+            self.state.finish_scan(oid);
+            self.announce(oid);
+        } else if is_over {
+            (self.active, self.state.job_mut(oid).position) = (None, None);
+            self.notify(oid, Notice::Restarted("too many rows with TOASTed values changed their keys"));
+        }
+        let is_large = read.bytes >= CHUNK_BYTES_MAX;
+        Some(Chunk { table, rows: read.rows, key, is_requested, is_first, is_last, is_large })
+    }
+}

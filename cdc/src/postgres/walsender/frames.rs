@@ -35,7 +35,7 @@ pub(super) struct Frame {
 /// What the bytes that are here amount to.
 pub(super) enum Buffered {
     Frame(Frame),
-    /// CopyData of so many bytes, more than are taken at once: see [`FrameReader::body`].
+    /// CopyData or a DataRow of so many bytes, more than are taken at once: see [`FrameReader::body`].
     Oversized(usize),
     /// So many more are needed.
     Lacking(usize),
@@ -67,9 +67,9 @@ impl FrameReader {
     pub(super) fn buffered(&mut self, data_bytes_max: usize) -> Result<Buffered, WalsenderError> {
         while let Some(&[tag, ref length @ ..]) = self.buffer.first_chunk::<HEADER_BYTES>() {
             let length = usize::try_from(i32::from_be_bytes(*length)).ok().and_then(|length| length.checked_sub(4));
-            let length = length.filter(|length| tag == COPY_DATA || *length <= FRAME_BYTES_MAX);
+            let length = length.filter(|length| matches!(tag, COPY_DATA | DATA_ROW) || *length <= FRAME_BYTES_MAX);
             let length = length.ok_or_else(|| malformed("a length"))?;
-            if tag == COPY_DATA && length > data_bytes_max {
+            if length > data_bytes_max && (tag == COPY_DATA || length > FRAME_BYTES_MAX) {
                 return Ok(Buffered::Oversized(length));
             }
             if self.buffer.len() < HEADER_BYTES + length {

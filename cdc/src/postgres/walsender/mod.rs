@@ -11,6 +11,7 @@ mod authentication;
 mod error;
 mod frames;
 mod oversized;
+mod rows;
 mod socket;
 mod stream;
 #[cfg(test)]
@@ -30,6 +31,7 @@ use super::url::PostgresUrl;
 use authentication::Credentials;
 pub(crate) use error::WalsenderError;
 use frames::{Frame, FrameReader, malformed};
+pub(crate) use rows::RowReader;
 use socket::Socket;
 pub(crate) use stream::{Decoding, ReplicationEvent, StreamControl, WalStream};
 
@@ -74,22 +76,28 @@ impl Walsender {
     /// # Errors
     /// [`WalsenderError`] says whether another try may help.
     pub(crate) async fn connect(url: &PostgresUrl, slot: &str) -> Result<Walsender, WalsenderError> {
+        // Later options take precedence.
+        let options = format!("{} {SESSION_OPTIONS}", url.options());
+        let mut walsender = Walsender::open(url, slot, &[("replication", "database"), ("options", &options)]).await?;
+        walsender.command(NO_TIMEOUTS).await?;
+        Ok(walsender)
+    }
+
+    /// Connects and authenticates, with the `further` startup parameters.
+    async fn open(url: &PostgresUrl, name: &str, further: &[(&str, &str)]) -> Result<Walsender, WalsenderError> {
         let (socket, end_point) = socket::connect(url).await?;
         let mut walsender = Walsender::over(socket);
         let parameters = [
             ("user", url.user()),
             ("database", url.database()),
-            ("replication", "database"),
             ("client_encoding", "UTF8"),
-            ("application_name", &format!("pillion {slot}")),
-            // Later options take precedence.
-            ("options", &format!("{} {SESSION_OPTIONS}", url.options())),
+            ("application_name", &format!("pillion {name}")),
         ];
+        let parameters = parameters.into_iter().chain(further.iter().copied());
         walsender.send(|bytes| frontend::startup_message(parameters, bytes)).await?;
         let binding = url.tls().channel_binding();
         walsender.authenticate(Credentials { user: url.user(), password: url.password(), binding, end_point }).await?;
         walsender.until_ready().await?;
-        walsender.command(NO_TIMEOUTS).await?;
         Ok(walsender)
     }
 

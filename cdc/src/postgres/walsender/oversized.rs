@@ -68,19 +68,24 @@ async fn row(message: &mut (impl AsyncRead + Unpin), budget: &mut RowBudget) -> 
         row.push(match message.read_u8().await? {
             b'n' => Cell::Null,
             b'u' => Cell::Unchanged,
-            b't' => match message.read_u32().await? {
-                bytes if budget.takes(bytes as usize) => {
-                    Cell::Text(append(Vec::new(), bytes.into(), message).await?.into())
-                }
-                bytes => {
-                    pass_over(bytes.into(), message).await?;
-                    Cell::TooLarge { bytes: bytes as usize }
-                }
-            },
+            b't' => value(message.read_u32().await?, message, budget).await?,
             _ => return Err(malformed("a value")),
         });
     }
     Ok(row)
+}
+
+/// Reads a value of so many `bytes`, and keeps it if the budget allows.
+pub(super) async fn value(
+    bytes: u32,
+    message: &mut (impl AsyncRead + Unpin),
+    budget: &mut RowBudget,
+) -> io::Result<Cell> {
+    if budget.takes(bytes as usize) {
+        return Ok(Cell::Text(append(Vec::new(), bytes.into(), message).await?.into()));
+    }
+    pass_over(bytes.into(), message).await?;
+    Ok(Cell::TooLarge { bytes: bytes as usize })
 }
 
 async fn emitted(

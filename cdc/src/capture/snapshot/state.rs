@@ -1,0 +1,185 @@
+//! The snapshot state that is stored in the progress record, as JSON. Every commit carries it, so each part is bounded.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use md5::{Digest, Md5};
+use serde::{Deserialize, Serialize};
+
+use super::window::{self, column_indexes};
+use crate::catalog::CapturedTable;
+use crate::postgres::pgoutput::{Cell, Change, Column};
+
+/// The limits on the encoded size of one key, of a table's moved keys, and of all requests.
+pub(super) const KEY_BYTES_MAX: usize = 4 << 10;
+const MOVED_BYTES_MAX: usize = 8 << 10;
+const REQUESTS_BYTES_MAX: usize = 64 << 10;
+
+/// The values of a key's columns, or of its first columns, in PostgreSQL's text format.
+pub(crate) type Key = Vec<String>;
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct State {
+    /// For each captured table by OID, a hash of everything whose change calls for a new snapshot.
+    versions: BTreeMap<u32, u32>,
+    jobs: BTreeMap<u32, Job>,
+    #[serde(skip)]
+    is_stored: bool,
+}
+
+/// The unfinished scans of one table.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Job {
+    pub(super) scans: VecDeque<Scan>,
+    /// The progress of the first scan, once it has published a chunk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) position: Option<Position>,
+}
+
+/// A range of keys. Both ends are inclusive.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Scan {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) from: Option<Key>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) to: Option<Key>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_requested: bool,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Position {
+    pub(super) order: KeyOrder,
+    /// The last key that was read; `None` once the range is exhausted.
+    pub(super) cursor: Option<Key>,
+    pub(super) end: Option<Key>,
+    pub(super) rows: u64,
+    /// The keys of rows that were published without their TOASTed values and that the scan may miss.
+    pub(super) moved: VecDeque<Key>,
+    /// Whether such a key could not be stored.
+    pub(super) must_repeat: bool,
+}
+
+/// The key by which a table is scanned.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct KeyOrder {
+    pub(crate) columns: Vec<String>,
+    /// The columns' numbers, types and collations. A cursor is valid only while they stay the same.
+    pub(crate) signature: String,
+}
+
+pub(super) fn encoded_bytes(value: &impl Serialize) -> usize {
+    serde_json::to_vec(value).map_or(usize::MAX, |encoded| encoded.len())
+}
+
+impl State {
+    pub(crate) fn decode(text: &str) -> Option<State> {
+        serde_json::from_str(text).ok()
+    }
+
+    /// The encoded state, unless it is the same as at the previous call.
+    pub(super) fn take_encoded(&mut self) -> Option<String> {
+        (!std::mem::replace(&mut self.is_stored, true)).then(|| serde_json::to_string(self).ok())?
+    }
+
+    /// Records a table, and returns whether it is new or its topic may have missed changes.
+    pub(super) fn set_version(&mut self, table: &CapturedTable, is_initial_only: bool) -> bool {
+        let text = format!("{}\0{}\0{is_initial_only}", table.name.quoted(), table.publication_entry);
+        let hash = Md5::digest(text);
+        let version = u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]);
+        let is_new = self.versions.insert(table.details.oid, version) != Some(version);
+        self.is_stored &= !is_new;
+        is_new
+    }
+
+    /// Forgets the other tables, and returns those among them that had a job.
+    pub(super) fn retain_tables(&mut self, is_captured: impl Fn(u32) -> bool) -> Vec<u32> {
+        self.is_stored &= self.versions.keys().all(|oid| is_captured(*oid));
+        self.versions.retain(|oid, _| is_captured(*oid));
+        let removed: Vec<u32> = self.pending().filter(|oid| !is_captured(*oid)).collect();
+        self.jobs.retain(|oid, _| is_captured(*oid));
+        removed
+    }
+
+    pub(super) fn keep_only_requests(&mut self) {
+        for oid in self.pending().collect::<Vec<_>>() {
+            // An automatic scan replaces all others, so it can only be the first.
+            if self.jobs[&oid].scans.front().is_none_or(|scan| !scan.is_requested) {
+                self.finish_scan(oid);
+            }
+        }
+    }
+
+    /// The tables that have a job.
+    pub(super) fn pending(&self) -> impl Iterator<Item = u32> {
+        self.jobs.keys().copied()
+    }
+
+    pub(super) fn job(&self, oid: u32) -> Option<&Job> {
+        self.jobs.get(&oid)
+    }
+
+    pub(super) fn job_mut(&mut self, oid: u32) -> &mut Job {
+        self.is_stored = false;
+        self.jobs.entry(oid).or_default()
+    }
+
+    pub(super) fn remove_job(&mut self, oid: u32) -> Option<Job> {
+        self.is_stored = false;
+        self.jobs.remove(&oid)
+    }
+
+    /// Queues a requested scan, unless one of the same range has yet to start.
+    pub(super) fn add_scan(&mut self, oid: u32, scan: Scan) -> Result<(), &'static str> {
+        let is_same = |other: &Scan| (&other.from, &other.to) == (&scan.from, &scan.to);
+        if self.job(oid).is_some_and(|job| job.scans.iter().skip(job.position.is_some().into()).any(is_same)) {
+            return Ok(());
+        }
+        let requested = self.jobs.values().flat_map(|job| &job.scans).filter(|scan| scan.is_requested);
+        if requested.chain([&scan]).map(encoded_bytes).sum::<usize>() > REQUESTS_BYTES_MAX {
+            return Err("too many requests are waiting; send it again later");
+        }
+        self.job_mut(oid).scans.push_back(scan);
+        Ok(())
+    }
+
+    pub(super) fn finish_scan(&mut self, oid: u32) {
+        let job = self.job_mut(oid);
+        job.scans.pop_front();
+        job.position = None;
+        if job.scans.is_empty() {
+            self.jobs.remove(&oid);
+        }
+    }
+}
+
+/// A row that a change published without its TOASTed values, under a key that the scan may not reach.
+#[derive(Debug, Clone)]
+pub(super) struct Moved(Option<Key>);
+
+impl Position {
+    /// The row that has to be read again because of `change`, if there is one.
+    pub(super) fn incomplete_row(&self, columns: &[Column], change: &Change) -> Option<Moved> {
+        // An update becomes an insert when it takes a row into the publication's row filter.
+        let new = match change {
+            Change::Insert { new } => new,
+            Change::Update { old: Some(old), new } if old.is_key_only => new,
+            _ => return None,
+        };
+        if self.must_repeat || !new.contains(&Cell::Unchanged) {
+            return None;
+        }
+        let key = column_indexes(columns, self.order.columns.iter());
+        let Some((old, new)) = key.and_then(|key| window::keys(change, &key)) else { return Some(Moved(None)) };
+        // Once the range is exhausted, every row is complete except those that still wait to be read.
+        let is_waiting = |old: &window::RowKey| self.moved.iter().any(|key| old.iter().eq(key));
+        let was_complete = self.cursor.is_none() && old.as_ref().is_some_and(|old| !is_waiting(old));
+        (old != new && !was_complete).then(|| Moved(new.as_deref().and_then(window::text_key)))
+    }
+
+    pub(super) fn reread(&mut self, Moved(key): Moved) {
+        match key {
+            Some(key) if encoded_bytes(&(&self.moved, &key)) <= MOVED_BYTES_MAX => self.moved.push_back(key),
+            _ => self.must_repeat = true,
+        }
+    }
+}

@@ -1,0 +1,1 @@
+//! The state machine against a model of a table and its WAL.

@@ -1,0 +1,209 @@
+//! The snapshots of a session: connects the state machine in [`crate::capture::snapshot`] to a task that reads chunks,
+//! and reports their progress.
+
+mod query;
+mod reader;
+
+use std::time::Duration;
+
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::ReplicationError;
+pub(crate) use crate::capture::snapshot::Chunk;
+use crate::capture::snapshot::{Notice, REQUEST_PREFIX, Read, Request, Snapshotter, State};
+use crate::catalog::CapturedTables;
+use crate::config::ConnectorConfig;
+use crate::postgres::pgoutput::{Change, Column};
+use crate::postgres::{PostgresUrl, TableName};
+use crate::status::TableSnapshotState;
+use reader::{Outcome, WATERMARK_PREFIX};
+pub(crate) use reader::{Reader, emit_statement};
+
+/// The cause and the fix for a table that cannot be snapshotted.
+pub(crate) const NO_KEY: &str = "it has no primary key, and no unique index on published NOT NULL columns. Add one";
+
+/// Dropping it ends the reading task and closes its connection.
+pub(crate) struct Snapshots {
+    config: ConnectorConfig,
+    snapshotter: Snapshotter,
+    tables: watch::Receiver<CapturedTables>,
+    started: Instant,
+    /// The start of this session's watermarks, which end with the read's id.
+    nonce: String,
+    reads: mpsc::Sender<Read>,
+    outcomes: mpsc::Receiver<Outcome>,
+    /// The read that the task is working on.
+    reading: Option<u64>,
+    _task: JoinSet<()>,
+}
+
+impl Snapshots {
+    /// `state` is from the progress record. `is_taken_over`: another connector has snapshotted the current tables.
+    pub(crate) fn start(
+        config: &ConnectorConfig,
+        url: &PostgresUrl,
+        state: Option<&str>,
+        is_taken_over: bool,
+        mut tables: watch::Receiver<CapturedTables>,
+    ) -> Result<Snapshots, ReplicationError> {
+        let unreadable =
+            "the snapshot state in the progress record cannot be read. If a newer pillion wrote it, run that one";
+        let stored = state.map(|text| State::decode(text).ok_or_else(|| ReplicationError::Halted(unreadable.into())));
+        let (stored, options) = (stored.transpose()?, &config.capture.snapshot);
+        let is_taken_over = is_taken_over && stored.is_none();
+        if is_taken_over && options.reads_tables() {
+            tracing::info!(
+                "the slot was taken over, so existing rows are not published. Use `pillion cdc snapshot` if the previous connector had not finished its snapshot"
+            );
+        }
+        let snapshotter =
+            Snapshotter::new(options, stored.unwrap_or_default(), &tables.borrow_and_update(), is_taken_over);
+        let nonce = format!("{:032x}:", rand::random::<u128>());
+        let ((reads, orders), (results, outcomes)) = (mpsc::channel(1), mpsc::channel(2));
+        let mut task = JoinSet::new();
+        task.spawn(Reader::new(config, url, options.chunk_rows_max).run(nonce.clone(), orders, results));
+        let (config, started) = (config.clone(), Instant::now());
+        let mut snapshots =
+            Snapshots { config, snapshotter, tables, started, nonce, reads, outcomes, reading: None, _task: task };
+        snapshots.report();
+        Ok(snapshots)
+    }
+
+    /// Whether logical messages with this prefix are for [`message`](Self::message).
+    pub(crate) fn is_own_prefix(prefix: &str) -> bool {
+        prefix == WATERMARK_PREFIX || prefix == REQUEST_PREFIX
+    }
+
+    /// Starts the next read, and waits for one event. It is cancel safe, and never returns while there is no work.
+    pub(crate) async fn step(&mut self) {
+        self.start_read();
+        let retry_at = self.snapshotter.retry_at().filter(|_| self.reading.is_none());
+        let started = self.started;
+        tokio::select! {
+            Some(outcome) = self.outcomes.recv() => self.take(outcome),
+            Ok(()) = self.tables.changed() => self.snapshotter.set_tables(&self.tables.borrow_and_update()),
+            () = async { tokio::time::sleep_until(started + retry_at.unwrap_or(Duration::ZERO)).await }, if retry_at.is_some() => {}
+            else => std::future::pending().await,
+        }
+        self.report();
+    }
+
+    /// Takes an unpublished change of the captured table `oid`, and returns whether `snapshot.mode` publishes it.
+    pub(crate) fn change(&mut self, name: &TableName, oid: u32, columns: &[Column], xid: u32, change: &Change) -> bool {
+        self.refresh_tables();
+        let is_published = self.snapshotter.change(name, oid, columns, xid, change);
+        self.report();
+        is_published
+    }
+
+    /// Takes an unpublished change of a relation that was not captured when it was written.
+    pub(crate) fn not_captured(&mut self, oid: u32) {
+        self.refresh_tables();
+        self.snapshotter.missed_changes(oid);
+        self.report();
+    }
+
+    /// Takes a transactional message that the progress does not cover yet. A watermark may yield a chunk, which has to be
+    /// committed whole, and together with the new state.
+    pub(crate) fn message(&mut self, prefix: &str, content: &[u8]) -> Option<Chunk> {
+        self.refresh_tables();
+        let chunk = match prefix {
+            WATERMARK_PREFIX => self.watermark(content),
+            REQUEST_PREFIX => {
+                self.request(content);
+                None
+            }
+            _ => None,
+        };
+        self.report();
+        chunk
+    }
+
+    /// The state for the progress record, if it has changed. It must be part of the next commit.
+    pub(crate) fn take_state(&mut self) -> Option<String> {
+        self.snapshotter.take_state()
+    }
+
+    fn watermark(&mut self, content: &[u8]) -> Option<Chunk> {
+        let id = std::str::from_utf8(content.strip_prefix(self.nonce.as_bytes())?).ok()?.parse().ok()?;
+        // The task sends the rows before it commits their watermark.
+        while let Ok(outcome) = self.outcomes.try_recv() {
+            self.take(outcome);
+        }
+        let chunk = self.snapshotter.watermark(id)?;
+        if !chunk.is_large {
+            self.start_read();
+        }
+        Some(chunk)
+    }
+
+    fn request(&mut self, content: &[u8]) {
+        let (table, result) = match Request::decode(content) {
+            Ok(request) if request.slot != self.config.slot => return,
+            Ok(request) => (request.table.chars().take(200).collect(), self.snapshotter.request(request)),
+            Err(reason) => (String::new(), Err(reason)),
+        };
+        match result {
+            Ok(()) => tracing::info!(?table, "snapshot request received"),
+            Err(reason) => tracing::warn!(?table, "snapshot request ignored: {reason}"),
+        }
+    }
+
+    fn refresh_tables(&mut self) {
+        if self.tables.has_changed().unwrap_or(false) {
+            self.snapshotter.set_tables(&self.tables.borrow_and_update());
+        }
+    }
+
+    fn start_read(&mut self) {
+        if self.reading.is_none()
+            && let Ok(room) = self.reads.try_reserve()
+            && let Some(read) = self.snapshotter.next_read(self.started.elapsed())
+        {
+            self.reading = Some(read.id);
+            room.send(read);
+        }
+    }
+
+    fn take(&mut self, (id, result): Outcome) {
+        self.reading.take_if(|reading| *reading == id);
+        match result {
+            Ok(rows) => self.snapshotter.read(id, rows),
+            Err(failure) => self.snapshotter.failed(id, failure, self.started.elapsed()),
+        }
+    }
+
+    fn report(&mut self) {
+        for (table, notice) in self.snapshotter.take_notices() {
+            let counters = self.config.status.table(&table, &self.config.capture.topic(&table));
+            match notice {
+                Notice::Queued => counters.set_snapshot_state(TableSnapshotState::Pending),
+                Notice::NoKey => {
+                    tracing::warn!(%table, "the table's existing rows are not published: {NO_KEY}");
+                    counters.set_snapshot_state(TableSnapshotState::Skipped);
+                }
+                Notice::Published { rows, rows_estimated, is_first, is_complete } => {
+                    if is_first {
+                        tracing::info!(%table, rows_estimated, "snapshot started");
+                    }
+                    if is_complete {
+                        tracing::info!(%table, rows, "snapshot completed");
+                    }
+                    let state = if is_complete { TableSnapshotState::Completed } else { TableSnapshotState::Running };
+                    counters.set_snapshot(state, rows, rows_estimated);
+                }
+                Notice::Restarted(reason) => tracing::warn!(%table, "the snapshot starts over: {reason}"),
+                Notice::Stopped(reason) => {
+                    tracing::warn!(%table, "the snapshot was not completed: {reason}");
+                    counters.set_snapshot_state(TableSnapshotState::Stopped);
+                }
+                Notice::Blocked(reason) => {
+                    tracing::warn!(%table, "the snapshot is blocked and will be retried, while changes are still published: {reason}");
+                    counters.set_snapshot_state(TableSnapshotState::Blocked);
+                }
+            }
+        }
+    }
+}

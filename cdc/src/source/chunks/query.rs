@@ -1,0 +1,126 @@
+//! The SQL that reads a chunk.
+
+use std::ops::Bound;
+
+use crate::capture::snapshot::{Key, KeyOrder, Read};
+use crate::catalog::{CapturedTable, HIDES_ROWS, UniqueIndex};
+use crate::postgres::quoting::{identifier, literal};
+
+/// The ids of the open transactions that have written to the table `oid` or its partitions. A transaction releases its
+/// locks only after it has become visible.
+pub(super) fn writers(oid: u32) -> String {
+    format!(
+        "with recursive tree (oid) as (
+            select {oid}::oid union select i.inhrelid from tree join pg_inherits i on i.inhparent = tree.oid
+        ), locks as materialized (select * from pg_locks where granted)
+        select distinct own.transactionid::text from locks written join locks own using (virtualtransaction)
+        where written.locktype = 'relation' and written.mode = 'RowExclusiveLock' and written.relation in (table tree)
+            and written.database = (select oid from pg_database where datname = current_database())
+            and own.locktype = 'transactionid' and own.mode = 'ExclusiveLock'"
+    )
+}
+
+/// Opens the chunk's transaction. Returns one row about the table, and then one for each column of the index.
+///
+/// The lock precedes the MVCC snapshot, which would otherwise find a rewritten table empty. Sorting is disabled because,
+/// with poor statistics, the planner would sort the rest of the table for each chunk.
+pub(super) fn begin(table: &CapturedTable, index: &UniqueIndex) -> String {
+    let (details, entry) = (&table.details, table.publication_entry);
+    let (oid, name, index) = (details.oid, literal(&details.name.quoted()), literal(&index.name));
+    let columns = details.columns.iter().map(|c| format!("{} {} {} {}/", c.number, c.type_id, c.type_modifier, c.name));
+    let (columns, relation) = (literal(&columns.collect::<String>()), relation(table));
+    format!(
+        "begin isolation level repeatable read, read only;
+        set local enable_sort = off; set local jit = off; set local max_parallel_workers_per_gather = 0;
+        lock table {relation} in access share mode;
+        select pg_current_snapshot(), pg_is_in_recovery(), {HIDES_ROWS},
+            c.oid = {oid} and ({entry} = 0 or exists (select from pg_publication_rel where oid = {entry})) and {columns} = (
+                select string_agg(concat_ws(' ', attnum, atttypid, atttypmod, attname) || '/', '' order by attnum)
+                from pg_attribute where attrelid = c.oid and attnum > 0 and not attisdropped),
+            (select (sum(reltuples) filter (where reltuples >= 0))::int8 from pg_class
+             where relkind = 'r' and (oid = c.oid or oid in (select relid from pg_partition_tree(c.oid))))
+        from pg_class c where c.oid = {name}::regclass;
+        select a.attname, concat_ws(':', a.attnum, t.oid, k.collation_id), format_type(t.oid, -1),
+            ' collate ' || nullif(k.collation_id, 0)::regcollation,
+            case when t.typtype = 'b' and not pg_type_is_visible(t.oid) then t.typnamespace::regnamespace end
+        from pg_index i join pg_class x on x.oid = i.indexrelid
+        cross join unnest(i.indkey::int2[], i.indcollation::oid[]) with ordinality k (attnum, collation_id, position)
+        join pg_attribute a on a.attrelid = i.indrelid and a.attnum = k.attnum
+        join pg_type t on t.oid = (with recursive base (oid, next) as (
+                select oid, typbasetype from pg_type where oid = a.atttypid
+                union all select b.oid, b.typbasetype from base join pg_type b on b.oid = base.next
+            ) select oid from base where next = 0)
+        where i.indrelid = {oid} and x.relname = {index} and i.indisunique and i.indisvalid and k.position <= i.indnkeyatts
+        order by k.position"
+    )
+}
+
+fn relation(table: &CapturedTable) -> String {
+    format!("{}{}", if table.is_partitioned { "" } else { "only " }, table.details.name.quoted())
+}
+
+/// A column of the key, from a row of [`begin`].
+pub(super) struct KeyColumn {
+    pub(super) name: String,
+    pub(super) signature: String,
+    /// A domain's base type: some have no operators of their own, and a bound need not satisfy the constraints.
+    pub(super) type_name: String,
+    /// The index's `COLLATE` clause, or empty.
+    pub(super) collation: String,
+    /// The schema of an extension's type, if it is not on the search path; otherwise empty.
+    pub(super) schema: String,
+}
+
+pub(super) fn order(key: &[KeyColumn]) -> KeyOrder {
+    let signature = key.iter().map(|column| column.signature.as_str()).collect::<Vec<_>>().join(",");
+    KeyOrder { columns: key.iter().map(|column| column.name.clone()).collect(), signature }
+}
+
+/// Returns one row if the bounds are valid values of the key.
+///
+/// It also puts the key's operators on the search path. Without that, a `citext` column would be sorted as `citext` but
+/// compared as `text`, and rows would be skipped.
+pub(super) fn check_bounds(read: &Read, key: &[KeyColumn]) -> String {
+    let schemas = key.iter().filter(|column| !column.schema.is_empty()).map(|column| format!(",{}", column.schema));
+    let path = literal(&schemas.collect::<String>());
+    let bounds = bounds(read).map(|(_, values)| format!(", row({}) is null", typed(values, key)));
+    format!(
+        "select set_config('search_path', ltrim(current_setting('search_path') || {path}, ','), true){}",
+        bounds.collect::<String>()
+    )
+}
+
+/// Selects the published columns of the first or the last `limit` rows in the read's range.
+pub(super) fn select(read: &Read, key: &[KeyColumn], direction: &str, limit: usize) -> String {
+    let table = &read.table;
+    let sorted = |c: &KeyColumn| format!("{}::{}{}", identifier(&c.name), c.type_name, c.collation);
+    let qualified = |column: &KeyColumn| format!("t.{}", sorted(column));
+    let conditions = bounds(read).map(|(operator, values)| {
+        format!(" and ({}) {operator} ({})", list(key.iter().take(values.len()).map(qualified)), typed(values, key))
+    });
+    format!(
+        "select {} from {} t where ({}){} order by {} limit {limit}",
+        list(table.columns.iter().map(|column| identifier(&column.name))),
+        relation(table),
+        table.row_filter,
+        conditions.collect::<String>(),
+        list(key.iter().map(|column| format!("{} {direction}", qualified(column)))),
+    )
+}
+
+fn bounds(read: &Read) -> impl Iterator<Item = (&'static str, &Key)> {
+    let lower = match &read.lower {
+        Bound::Included(key) => Some((">=", key)),
+        Bound::Excluded(key) => Some((">", key)),
+        Bound::Unbounded => None,
+    };
+    lower.into_iter().chain(read.upper.as_ref().map(|key| ("<=", key)))
+}
+
+fn typed(values: &Key, key: &[KeyColumn]) -> String {
+    list(values.iter().zip(key).map(|(value, column)| format!("{}::{}", literal(value), column.type_name)))
+}
+
+fn list(items: impl Iterator<Item = String>) -> String {
+    items.collect::<Vec<_>>().join(", ")
+}
