@@ -193,11 +193,7 @@ impl Snapshotter {
     /// Takes the current list. A table is snapshotted if its topic may lack rows that it has.
     pub(crate) fn set_tables(&mut self, tables: &[CapturedTable]) {
         let previous = std::mem::take(&mut self.tables);
-        // After a swap, the rows of the renamed table must not overwrite those of the one that has its name now.
-        let is_replaced = |table: &&CapturedTable| {
-            table.name != table.details.name && tables.iter().any(|other| other.details.name == table.name)
-        };
-        for table in tables.iter().filter(|table| !is_replaced(table)) {
+        for table in tables {
             let oid = table.details.oid;
             if let Some(same) = previous.get(&oid).filter(|known| ***known == *table) {
                 self.tables.insert(oid, Arc::clone(same));
