@@ -10,3 +10,4 @@ pub(crate) mod probe;
 pub(crate) mod prune;
 pub(crate) mod republish;
 pub(crate) mod row_time;
+pub(crate) mod snapshot;

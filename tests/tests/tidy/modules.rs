@@ -71,6 +71,7 @@ const ORDERS: &[Order] = &[
             "prune",
             "republish",
             "audit",
+            "snapshot",
             "dead_letter",
             "probe",
             "coverage",

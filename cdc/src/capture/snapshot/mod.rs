@@ -97,6 +97,8 @@ pub(crate) enum Failure {
     OrderChanged,
     /// The server does not accept a bound as a value of the key.
     InvalidKey,
+    /// Another session holds a lock that keeps readers out.
+    Locked,
     /// The text gives the cause and the fix.
     Other(String),
 }
@@ -347,21 +349,21 @@ impl Snapshotter {
         let retry = self.retries.entry(oid).or_default();
         retry.at = now + (RETRY_DELAY * (1 << retry.failures.min(8))).min(Duration::from_secs(60));
         retry.failures = retry.failures.saturating_add(1);
-        match failure {
-            Failure::TableChanged => {}
-            Failure::Other(reason) if reason == retry.reason => {}
-            Failure::Other(reason) => {
-                retry.reason.clone_from(&reason);
-                self.notify(oid, Notice::Blocked(reason));
-            }
+        let reason = match failure {
+            Failure::TableChanged => return,
+            Failure::Locked => "another session holds an exclusive lock on the table".to_owned(),
+            Failure::Other(reason) => reason,
             Failure::InvalidKey | Failure::OrderChanged => {
                 if self.state.job_mut(oid).position.take().is_some() || !held.is_empty() {
                     return self.notify(oid, Notice::Restarted("the table's key has changed"));
                 }
                 self.state.finish_scan(oid);
                 self.notify(oid, Notice::Stopped("the requested range has a value that is not valid for the key"));
-                self.announce(oid);
+                return self.announce(oid);
             }
+        };
+        if std::mem::replace(&mut retry.reason, reason.clone()) != reason {
+            self.notify(oid, Notice::Blocked(reason));
         }
     }
 }

@@ -221,7 +221,7 @@ impl From<WalsenderError> for Failure {
         Failure::Other(match sql_state(&error) {
             // The table or its schema was renamed or dropped.
             "42P01" | "3F000" => return Failure::TableChanged,
-            "55P03" => "another session holds an exclusive lock on the table".to_owned(),
+            "55P03" => return Failure::Locked,
             "42501" => format!("{error}. The role needs SELECT on the table and EXECUTE on pg_logical_emit_message"),
             // The message of a data exception may quote a value.
             state if state.starts_with("22") => format!("a row cannot be read or filtered (SQLSTATE {state})"),

@@ -1,0 +1,106 @@
+//! Asks a table connector to start or stop a snapshot. The request is a logical message, so it waits in the WAL if the
+//! connector is not running, and it is applied exactly once.
+
+use std::ops::Bound;
+use std::sync::Arc;
+
+use pillion_trace_context::causes;
+use thiserror::Error;
+
+use crate::capture::snapshot::{Failure, REQUEST_PREFIX, Read, Request, Wait, scan_index};
+use crate::catalog::CapturedTable;
+use crate::config::ConnectorConfig;
+use crate::postgres::{Control, ControlError, TableName};
+use crate::preflight;
+use crate::source::chunks::{NO_KEY, Reader, emit_statement};
+
+/// A request to a table connector.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SnapshotRequest {
+    /// Publish the table's rows again, after any snapshot of it that is running.
+    Start {
+        /// The first key: the values of the key's columns, or of its first columns, as PostgreSQL prints them. Empty for
+        /// the start of the table.
+        from: Vec<String>,
+        /// The last key, in the same form.
+        to: Vec<String>,
+    },
+    /// Cancel the table's running and waiting snapshots.
+    Stop,
+}
+
+/// A request was not sent.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum SnapshotRequestError {
+    /// The database cannot be reached, or refused a statement.
+    #[error(transparent)]
+    Database(#[from] ControlError),
+    /// The connector could not carry it out. The text gives the cause and the fix.
+    #[error("{0}")]
+    Refused(String),
+}
+
+/// Checks a request against the database, and sends it to the connector of `config`'s slot.
+///
+/// # Errors
+/// The slot does not exist, the table is not captured or cannot be read, or a key is not valid.
+pub async fn request_snapshot(
+    config: &ConnectorConfig,
+    table: &TableName,
+    request: &SnapshotRequest,
+) -> Result<(), SnapshotRequestError> {
+    let refused = |reason| Err(SnapshotRequestError::Refused(reason));
+    if !config.capture.is_enabled() {
+        return refused("the connector reads an outbox. Use `pillion outbox republish` to publish it again".into());
+    }
+    let (control, slot) = (Control::connect(&config.postgres).await?, &config.slot);
+    if preflight::slot_state(&control, slot).await?.is_none_or(|state| state.database != control.url().database()) {
+        return refused(format!("the database has no replication slot {slot}. Name the connector's slot with --slot"));
+    }
+    let mut message = Request { slot: slot.clone(), table: table.to_string(), ..Request::default() };
+    let tables = preflight::captured::tracker(config).reload(control.client()).await?.captured();
+    let Some(captured) = tables.iter().find(|captured| message.names(captured)) else {
+        return refused(format!(
+            "table {table} is not captured. It must exist, match table.include.list, and be in publication {}",
+            config.publication
+        ));
+    };
+    match request {
+        SnapshotRequest::Start { from, to } => {
+            [message.from, message.to] = [from, to].map(|key| (!key.is_empty()).then(|| key.clone()));
+            if let Err(reason) = try_read(config, &control, captured, &message).await {
+                return refused(format!("table {table} cannot be snapshotted: {reason}"));
+            }
+        }
+        SnapshotRequest::Stop => message.stop = true,
+    }
+    let emitted = control.client().batch_execute(&emit_statement(REQUEST_PREFIX, &message.encode())).await;
+    emitted.or_else(|error| {
+        let reason = error.as_db_error().map_or_else(|| causes::text(&error), |refusal| refusal.message().to_owned());
+        refused(format!(
+            "the request cannot be written: {reason}. It needs the primary server, and EXECUTE on pg_logical_emit_message"
+        ))
+    })
+}
+
+/// Reads the first row as the connector will.
+async fn try_read(
+    config: &ConnectorConfig,
+    control: &Control,
+    table: &CapturedTable,
+    request: &Request,
+) -> Result<(), String> {
+    let key = &scan_index(table).ok_or(NO_KEY)?.columns;
+    let with_key = |reason| format!("{reason}. The key is ({})", key.join(", "));
+    request.check_keys(key.len()).map_err(with_key)?;
+    let (lower, upper) = (request.from.clone().map_or(Bound::Unbounded, Bound::Included), request.to.clone());
+    let read = Read { id: 0, table: Arc::new(table.clone()), order: None, lower, upper, wait: Wait::Nothing };
+    match Reader::new(config, control.url(), Some(1)).read(&read).await {
+        // The connector waits until these have passed.
+        Ok(_) | Err(Failure::TableChanged | Failure::OrderChanged | Failure::Locked) => Ok(()),
+        Err(Failure::InvalidKey) => Err(with_key("a bound is not a valid value of its column")),
+        Err(Failure::Other(reason)) => Err(reason),
+    }
+}
