@@ -210,7 +210,10 @@ pub(crate) fn default_key(details: &TableDetails) -> &[String] {
 
 /// The description that the stream would send for a table now.
 pub(crate) fn describe(table: &CapturedTable) -> DescribedRelation {
-    let identity = table.details.identity_columns().unwrap_or_default();
+    let identity = match table.details.identity {
+        Identity::Full => table.columns.iter().map(|column| column.name.clone()).collect(),
+        _ => table.details.identity_index().map(|index| index.columns.clone()).unwrap_or_default(),
+    };
     let TableName { schema, name } = table.name.clone();
     DescribedRelation {
         relation: Relation { id: table.details.oid, schema, name, columns: table.columns.clone() },
