@@ -22,7 +22,7 @@ pub enum ConnectorError {
     /// The database is not set up for it.
     #[error("the database is not ready: {}", list(.0))]
     Checks(Vec<CheckFailure>),
-    /// Postgres says no for good.
+    /// Postgres says no for good, or a table connector has an error that no other variant describes.
     #[error(transparent)]
     Postgres(Box<dyn Error + Send + Sync>),
     /// The broker says no for good.
@@ -84,6 +84,11 @@ impl From<StartError> for ConnectorError {
 }
 
 impl ConnectorError {
+    /// An error that has no variant of its own. Its text gives the cause and the fix.
+    pub(super) fn other(error: impl Into<Box<dyn Error + Send + Sync>>) -> ConnectorError {
+        ConnectorError::Postgres(error.into())
+    }
+
     /// Replaces advice that applies only to an outbox.
     pub(super) fn for_tables(self) -> ConnectorError {
         let text = match &self {
@@ -93,7 +98,7 @@ impl ConnectorError {
             )),
             _ => None,
         };
-        text.map_or(self, |text| ConnectorError::Postgres(text.into()))
+        text.map_or(self, ConnectorError::other)
     }
 }
 

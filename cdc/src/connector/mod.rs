@@ -31,12 +31,13 @@ use tokio_util::sync::CancellationToken;
 use crate::config::{ConnectorConfig, SourceMode};
 use crate::publish::{Cluster, KafkaCluster};
 use crate::source::polling::PollingSource;
+use crate::source::replication::PostgresSource;
 use crate::source::snapshot::SnapshotSource;
 
 pub use error::ConnectorError;
 pub use row::RowPosition;
 
-/// The outbox connector.
+/// The connector for outbox tables or, with `capture=tables`, for ordinary tables.
 #[derive(Debug, Clone, Copy)]
 pub struct Connector;
 
@@ -71,6 +72,10 @@ impl Connector {
         cancelled: CancellationToken,
     ) -> Result<(), ConnectorError> {
         config.validate().map_err(ConnectorError::Config)?;
+        if config.capture.is_enabled() {
+            let source = PostgresSource::new(&config);
+            return run::run(config, source, cluster, cancelled).await;
+        }
         if config.source_options.mode == SourceMode::Polling {
             let source = PollingSource::new(&config);
             return run::run(config, source, cluster, cancelled).await;

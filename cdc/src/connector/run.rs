@@ -40,6 +40,8 @@ struct Engine<S: ReplicationSource, C: Cluster> {
     /// Kept when only Postgres was lost, with what it has committed.
     publisher: Option<(C::Publisher, Option<Progress>)>,
     resume: Option<Resume>,
+    /// [`Progress::snapshot`] of a table connector, for at-least-once delivery, which stores no progress.
+    table_state: Option<String>,
     postgres: Waiting,
     broker: Waiting,
     /// Sessions that Postgres refused in a row.
@@ -81,6 +83,7 @@ pub(super) async fn run<S: ReplicationSource, C: Cluster>(
         cancelled,
         publisher: None,
         resume: None,
+        table_state: None,
         postgres: Waiting::new("Postgres"),
         broker: Waiting::new("the broker"),
         refused_sessions: 0,
@@ -90,7 +93,10 @@ pub(super) async fn run<S: ReplicationSource, C: Cluster>(
         is_restarting: false,
         has_reconsidered: false,
     };
-    let result = engine.sessions(&router).await;
+    let mut result = engine.sessions(&router).await;
+    if engine.config.capture.is_enabled() {
+        result = result.map_err(ConnectorError::for_tables);
+    }
     if let Some((publisher, _)) = engine.publisher.take() {
         publisher.close().await;
     }
@@ -150,7 +156,7 @@ impl<S: ReplicationSource, C: Cluster> Engine<S, C> {
         let ended = stream.leave(ended, &self.cancelled).await;
         let committed = stream.committed().clone();
         let session = stream.into_session();
-        self.remember(&server, committed.end_lsn);
+        self.remember(&server, &committed);
         if committed != published {
             // They were given for what the operator knew of; the next contradiction is news.
             (self.config.adopt_slot, self.config.accept_timeline) = (false, false);
@@ -224,7 +230,9 @@ impl<S: ReplicationSource, C: Cluster> Engine<S, C> {
 
     /// Where the next session starts. Exactly once it starts at the slot, so that what comes again can be held against
     /// the progress.
-    fn remember(&mut self, server: &ServerIdentity, confirmed: Lsn) {
+    fn remember(&mut self, server: &ServerIdentity, committed: &Progress) {
+        self.table_state = committed.table_state().and(committed.snapshot.clone());
+        let confirmed = committed.end_lsn;
         if confirmed > Lsn::ZERO && self.config.delivery == Delivery::AtLeastOnce {
             let ServerIdentity { system_id, timeline, .. } = server.clone();
             self.resume = Some(Resume { system_id, timeline, confirmed });
@@ -430,16 +438,19 @@ impl<S: ReplicationSource, C: Cluster> Engine<S, C> {
         progress: Option<&Progress>,
         other_system: Option<&str>,
     ) -> Result<Progress, ConnectorError> {
-        if self.config.delivery == Delivery::AtLeastOnce {
+        let mut published = if self.config.delivery == Delivery::AtLeastOnce {
             let end_lsn = self.resume.as_ref().map_or(Lsn::ZERO, |resume| resume.position(server));
-            return Ok(Progress::up_to(server, end_lsn));
-        }
-        let published = start::start_position(&self.config, server, name, progress, other_system)?;
-        Ok(if self.diverged.as_ref() == Some(&published) {
-            Progress::up_to(server, server.slot.confirmed)
+            Progress { snapshot: self.table_state.clone(), ..Progress::up_to(server, end_lsn) }
         } else {
-            published
-        })
+            start::same_capture(&self.config, progress).map_err(|error| ConnectorError::Config(vec![error]))?;
+            let published = start::start_position(&self.config, server, name, progress, other_system)?;
+            let has_diverged = self.diverged.as_ref() == Some(&published);
+            if has_diverged { Progress::up_to(server, server.slot.confirmed) } else { published }
+        };
+        if self.config.capture.is_enabled() && published.table_state().is_none() {
+            published.set_table_state("");
+        }
+        Ok(published)
     }
 
     /// Returns `error`, unless it may be a false alarm; then whether another session is to follow.

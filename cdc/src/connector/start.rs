@@ -41,6 +41,20 @@ pub(crate) fn start_position(
     })
 }
 
+/// Checks that the stored progress was written with the same `capture`: the two kinds count rows differently.
+pub(crate) fn same_capture(config: &ConnectorConfig, progress: Option<&Progress>) -> Result<(), ConfigError> {
+    let was_tables = progress.map(|progress| progress.table_state().is_some());
+    let was = match was_tables.filter(|was_tables| *was_tables != config.capture.is_enabled()) {
+        None => return Ok(()),
+        Some(true) => "tables",
+        Some(false) => "outbox",
+    };
+    let reason = format!(
+        "the progress stored for this slot belongs to a connector with capture={was}. Give each connector its own slot.name, or set capture={was}"
+    );
+    Err(ConfigError::Value { name: "slot.name", value: config.slot.clone(), reason })
+}
+
 /// Checks that `slot.start.lsn` is a position that the server has written.
 pub(crate) fn start_lsn(position: Lsn, server: &ServerIdentity) -> Result<(), ConfigError> {
     if position <= server.flush_lsn {

@@ -6,8 +6,10 @@
 //!     └────────────── committed position ────────────┘
 //! ```
 //!
-//! [`Reader`] owns the session and [`Writer`] the publisher. [`Stream`] is the event loop that connects them.
+//! [`Reader`] owns the session and [`Writer`] the publisher. [`Stream`] is the event loop that connects them. With
+//! `capture=tables`, [`ChangeHandler`] takes the place of [`RowHandler`].
 
+mod changes;
 mod in_flight;
 mod liveness;
 mod reader;
@@ -34,6 +36,7 @@ use crate::progress::Progress;
 use crate::publish::{PublishError, Publisher};
 use crate::router::Router;
 use crate::source::{ReplicationError, ReplicationEvent, ReplicationSession};
+use changes::{ChangeHandler, Wakeup};
 use in_flight::Settled;
 use reader::Reader;
 use rows::RowHandler;
@@ -53,6 +56,10 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Stream<'a, S, P: Publisher> {
     via: Via<'a>,
     tables: Tables,
+    /// With `capture=tables`, once [`run`](Self::run) has begun.
+    changes: Option<Box<ChangeHandler<'a>>>,
+    /// The slot's position when the session began.
+    slot: Lsn,
     reader: Reader<S>,
     writer: Writer<'a, P>,
     /// Records that the unit's progress covers were refused, or may never have been handed to the publisher.
@@ -89,7 +96,15 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
         let reader = Reader::start(session, confirmed, &published, published_to);
         via.config.status.set_confirmed(published.end_lsn);
         let writer = Writer::new(*via, publisher, broker, refusals, published);
-        Stream { via: *via, tables: Tables::new(via.config), reader, writer, is_torn: false }
+        Stream {
+            via: *via,
+            tables: Tables::new(via.config),
+            changes: None,
+            slot: confirmed,
+            reader,
+            writer,
+            is_torn: false,
+        }
     }
 
     /// How far everything is published.
@@ -108,6 +123,14 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
 
     /// Streams until something ends it. Rows may be left in flight: see [`leave`](Self::leave).
     pub(super) async fn run(&mut self, cancelled: &CancellationToken) -> Ended {
+        if self.via.config.capture.is_enabled() {
+            let starting = ChangeHandler::start(self.via.config, self.slot, &mut self.reader, &mut self.writer);
+            match cancelled.run_until_cancelled(Box::pin(starting)).await {
+                Some(Ok(changes)) => self.changes = Some(Box::new(changes)),
+                Some(Err(ended)) => return ended,
+                None => return Ended::Cancelled,
+            }
+        }
         let mut status = tokio::time::interval(STATUS_INTERVAL);
         status.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut cancelled = std::pin::pin!(cancelled.cancelled());
@@ -117,6 +140,12 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
                 biased;
                 () = &mut cancelled => Err(Ended::Cancelled),
                 settled = self.writer.next_settled(), if self.writer.has_in_flight() => self.all_settled(settled),
+                // Before the reader, which a busy stream keeps ready.
+                wakeup = next_wakeup(self.changes.as_deref_mut()), if self.writer.has_room() => tokio::select! {
+                    biased;
+                    woken = self.wake(wakeup) => woken,
+                    () = &mut cancelled => self.tear(),
+                },
                 event = self.reader.next(), if self.writer.has_room() => tokio::select! {
                     biased;
                     handled = self.handle_all(event) => handled,
@@ -177,17 +206,28 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
                 self.reader.keep_alive(wal_end)?;
                 self.writer.keep_alive(wal_end, is_urgent).await
             }
-            ReplicationEvent::Table(_) => {
-                Err(Ended::Fatal(ConnectorError::Protocol("a table's change in an outbox stream".to_owned())))
-            }
+            ReplicationEvent::Table(message) => match &mut self.changes {
+                Some(changes) => changes.table_message(message, &mut self.reader, &mut self.writer).await,
+                None => Err(Ended::Fatal(ConnectorError::Protocol("a table's change in an outbox stream".to_owned()))),
+            },
             ReplicationEvent::Snapshot(snapshot) => {
                 self.writer.set_snapshot(snapshot);
                 Ok(())
             }
-            ReplicationEvent::Message(message) => {
-                RowHandler::new(&self.via, &mut self.tables, &mut self.reader, &mut self.writer).message(message).await
-            }
+            ReplicationEvent::Message(message) => match &mut self.changes {
+                Some(changes) => changes.message(message, &mut self.reader, &mut self.writer).await,
+                None => {
+                    RowHandler::new(&self.via, &mut self.tables, &mut self.reader, &mut self.writer)
+                        .message(message)
+                        .await
+                }
+            },
         }
+    }
+
+    async fn wake(&mut self, wakeup: Wakeup) -> Result<(), Ended> {
+        let Some(changes) = &mut self.changes else { return Ok(()) };
+        changes.wake(wakeup, &mut self.writer).await
     }
 
     async fn tick(&mut self) -> Result<(), Ended> {
@@ -229,14 +269,18 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
     /// Settles what was sent, as far as its end allows. A lost session stays one only if the publisher is good; of a
     /// failed publisher it is found out whether a row is to blame.
     pub(super) async fn leave(&mut self, ended: Ended, cancelled: &CancellationToken) -> Ended {
+        self.is_torn |= self.writer.is_mid_change();
         match ended {
             Ended::Cancelled | Ended::Fatal(_) => {
                 // What waits behind a refused row or commit may be accepted, and its progress would speak for both.
                 self.is_torn |= matches!(ended, Ended::Fatal(ConnectorError::Broker { .. }));
-                let is_row = matches!(ended, Ended::Fatal(ConnectorError::Row { .. } | ConnectorError::Table(_)));
+                let is_row = matches!(
+                    ended,
+                    Ended::Fatal(ConnectorError::Row { .. } | ConnectorError::Table(_) | ConnectorError::Postgres(_))
+                );
                 let settling = async {
                     // The rows before the one that cannot be published are good, and may not fit the options that it needs.
-                    if is_row { self.settle_partial().await } else { self.settle().await }
+                    if is_row && !self.is_torn { self.settle_partial().await } else { self.settle().await }
                 };
                 let _ = tokio::time::timeout(LEAVE_TIMEOUT, settling).await;
                 ended
@@ -299,6 +343,14 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
             self.settled(settled)?;
         }
         Ok(())
+    }
+}
+
+/// Never completes for an outbox connector.
+async fn next_wakeup(changes: Option<&mut ChangeHandler<'_>>) -> Wakeup {
+    match changes {
+        Some(changes) => changes.wakeup().await,
+        None => std::future::pending().await,
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 
-use crate::catalog::{Candidate, Membership};
+use crate::catalog::{Candidate, Lookup, Membership, RelationQuery};
 use crate::connector::error::{ConnectorError, Ended};
 use crate::connector::former_owner::StreamPlace;
 use crate::connector::row::RowPosition;
@@ -22,6 +22,10 @@ pub(super) struct OpenTransaction {
 }
 
 impl OpenTransaction {
+    pub(super) fn id(&self) -> u32 {
+        self.id
+    }
+
     pub(super) fn commit_lsn(&self) -> Lsn {
         self.commit_lsn
     }
@@ -65,6 +69,10 @@ impl<S: ReplicationSession> Reader<S> {
         self.session
     }
 
+    pub(super) fn session(&self) -> &S {
+        &self.session
+    }
+
     /// The next event. Dropping the future loses none.
     pub(super) fn next(&mut self) -> impl Future<Output = Result<ReplicationEvent, ReplicationError>> + Send {
         self.session.next()
@@ -87,6 +95,11 @@ impl<S: ReplicationSession> Reader<S> {
     /// Asks the source whether a relation belongs to the outbox.
     pub(super) async fn classify(&mut self, candidate: Candidate) -> Result<Membership, Ended> {
         self.session.classify(candidate).await.map_err(Ended::Session)
+    }
+
+    /// Asks the source whether a relation's changes are captured.
+    pub(super) async fn look_up(&mut self, relation: RelationQuery) -> Result<Lookup, Ended> {
+        self.session.look_up(relation).await.map_err(Ended::Session)
     }
 
     /// The slot of another connector that publishes the same emitted messages, if there is one.
@@ -129,6 +142,16 @@ impl<S: ReplicationSession> Reader<S> {
         let ordinal = transaction.rows.fetch_add(1, Ordering::Relaxed) + 1;
         let position = RowPosition { table, commit_lsn: transaction.commit_lsn, ordinal, id: None };
         Ok((position, transaction.commit_time_micros))
+    }
+
+    /// The ordinal of the open transaction's latest row.
+    pub(super) fn last_ordinal(&self) -> u64 {
+        self.transaction.as_ref().map_or(0, |transaction| transaction.rows.load(Ordering::Relaxed))
+    }
+
+    /// Whether a transaction is published to its end, by `sent` or by the slot's former owner.
+    pub(super) fn is_transaction_published(&self, commit_lsn: Lsn, sent: &Progress) -> bool {
+        sent.covers(commit_lsn, u64::MAX) || self.published_to.is_some_and(|last| commit_lsn < last.commit_lsn)
     }
 
     /// Whether the latest row is covered by `sent`, or was published by the slot's former owner.

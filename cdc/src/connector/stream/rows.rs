@@ -255,6 +255,6 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
 }
 
 /// Whether its topic's settings are worth a look before it is sent.
-fn may_be_refused(event: &OutboxEvent) -> bool {
+pub(super) fn may_be_refused(event: &OutboxEvent) -> bool {
     event.key.is_none() || event.size() > SMALL_EVENT_BYTES
 }

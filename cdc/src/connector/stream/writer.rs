@@ -318,6 +318,7 @@ impl<'a, P: Publisher> Writer<'a, P> {
     /// Logs and counts a change or a snapshot's row that is not published (`on.error=skip`).
     pub(super) fn skip_part(&mut self, position: &RowPosition, reason: &(dyn Error + Send + Sync)) {
         log_skipped(position, reason);
+        self.open_change = Some((position.commit_lsn, position.ordinal));
         self.unit.count_skipped();
         self.unit.count_row();
         self.unit.add_bytes(0);

@@ -1,0 +1,271 @@
+//! Turns a change or a snapshot's row into records and sends them, or handles it as `on.error` says.
+//!
+//! Invariant: all records of a change are built and checked before the first of them is sent.
+
+use std::error::Error;
+
+use pillion_trace_context::causes;
+
+use super::now_micros;
+use super::relations::Target;
+use super::reselect::Reselector;
+use super::schemas::Schemas;
+use crate::capture::{Capture, Change, Layout, Rows, Table, Transaction};
+use crate::config::{ConnectorConfig, OnError};
+use crate::connector::error::{ConnectorError, Ended};
+use crate::connector::row::RowPosition;
+use crate::connector::stream::reader::OpenTransaction;
+use crate::connector::stream::rows::may_be_refused;
+use crate::connector::stream::writer::Writer;
+use crate::postgres::pgoutput::{self, Cell};
+use crate::postgres::{Lsn, PostgresUrl};
+use crate::progress::SourceName;
+use crate::publish::Publisher;
+use crate::router::OutboxEvent;
+use crate::status::TableOperation;
+
+/// The cause for which a change has no records.
+type Reason = Box<dyn Error + Send + Sync>;
+
+/// The writer, and the place in the stream at which records are sent.
+pub(super) struct Output<'o, 'w, P: Publisher> {
+    pub(super) writer: &'o mut Writer<'w, P>,
+    pub(super) transaction: &'o mut Transaction,
+    /// The same transaction as the reader has it; `None` for a snapshot's rows, which it did not write.
+    pub(super) open: Option<&'o OpenTransaction>,
+    pub(super) position: RowPosition,
+    /// The position of the change itself in the WAL.
+    pub(super) lsn: Lsn,
+}
+
+impl<P: Publisher> Output<'_, '_, P> {
+    fn change<'r>(&self, rows: Rows<'r>) -> Change<'r> {
+        Change { rows, lsn: self.lsn, ordinal: self.position.ordinal, number: 0 }
+    }
+}
+
+/// Builds and sends the records of one session.
+pub(super) struct Emitter<'a> {
+    config: &'a ConnectorConfig,
+    capture: Capture,
+    schemas: Schemas<'a>,
+    reselector: Reselector<'a>,
+    /// The records of the current change.
+    records: Vec<OutboxEvent>,
+}
+
+impl<'a> Emitter<'a> {
+    /// Registers the schemas of heartbeats and transaction metadata.
+    pub(super) async fn start<P: Publisher>(
+        config: &'a ConnectorConfig,
+        url: &PostgresUrl,
+        writer: &mut Writer<'_, P>,
+    ) -> Result<Emitter<'a>, Ended> {
+        let (capture, mut schemas) =
+            (Capture::new(&config.capture, url.database(), rand::random()), Schemas::new(config)?);
+        schemas.register(capture.subjects().collect(), writer).await?;
+        Ok(Emitter { config, capture, schemas, reselector: Reselector::new(config, url), records: Vec::new() })
+    }
+
+    pub(super) fn capture(&self) -> &Capture {
+        &self.capture
+    }
+
+    /// Publishes a change of a captured table.
+    pub(super) async fn change<P: Publisher>(
+        &mut self,
+        target: &mut Target,
+        change: &mut pgoutput::Change,
+        output: &mut Output<'_, '_, P>,
+    ) -> Result<(), Ended> {
+        let mut partitions = 1;
+        if matches!(change, pgoutput::Change::Truncate) {
+            if let Some(reason) = self.skipped_truncate(target) {
+                tracing::warn!(table = %output.position.table, "a TRUNCATE is not published, so consumers keep the removed rows: {reason}");
+                return Ok(());
+            }
+            let topic = self.config.capture.topic(&target.name).into();
+            partitions = i32::try_from(Box::pin(output.writer.partition_count(&topic)).await?).unwrap_or(i32::MAX);
+        }
+        let mut layout = self.take_layout(target, output.writer).await?;
+        if let Some(wanted) = layout.reselect(&output.change(Rows::of(change, partitions))) {
+            let (details, transaction_id) = (&target.details, output.open.map_or(0, OpenTransaction::id));
+            let values = Box::pin(self.reselector.read((&details.name, details.oid), &wanted, transaction_id)).await;
+            if let Some(row) = change.rows_mut().last() {
+                values.map_err(Ended::Session)?.into_iter().for_each(|(index, value)| row[index] = value);
+            }
+        }
+        let operation = operation(change);
+        let change = output.change(Rows::of(change, partitions));
+        match self.build(&mut layout, &change, output).await? {
+            Some(reason) => Box::pin(self.poison(&layout, &change, reason, output)).await?,
+            None if layout.publishes(&change) => {
+                if let Some(begin) =
+                    output.transaction.is_empty().then(|| self.capture.begin(output.transaction)).flatten()
+                {
+                    Box::pin(output.writer.send_metadata(begin)).await?;
+                }
+                self.send(output).await?;
+                output.transaction.count(&layout, &change);
+                target.counters.add(operation, 1);
+            }
+            None => {}
+        }
+        target.layout = Some(layout);
+        Ok(())
+    }
+
+    /// Counts a change that an earlier session has published, so that the rest of its transaction continues the counts.
+    pub(super) async fn recount<P: Publisher>(
+        &mut self,
+        target: &mut Target,
+        change: &pgoutput::Change,
+        output: &mut Output<'_, '_, P>,
+    ) -> Result<(), Ended> {
+        if matches!(change, pgoutput::Change::Truncate) && self.skipped_truncate(target).is_some() {
+            return Ok(());
+        }
+        let (mut layout, change) = (self.take_layout(target, output.writer).await?, output.change(Rows::of(change, 1)));
+        if self.build(&mut layout, &change, output).await?.is_none() {
+            output.transaction.count(&layout, &change);
+        }
+        target.layout = Some(layout);
+        Ok(())
+    }
+
+    /// Publishes row `index` of a snapshot's chunk.
+    pub(super) async fn snapshot_row<P: Publisher>(
+        &mut self,
+        target: &mut Target,
+        (index, row): (usize, &[Cell]),
+        output: &mut Output<'_, '_, P>,
+    ) -> Result<(), Ended> {
+        let mut layout = self.take_layout(target, output.writer).await?;
+        output.position = output.writer.snapshot_row(&output.position, row);
+        let change = Change { number: index as u32, ..output.change(Rows::Read(row)) };
+        match self.build(&mut layout, &change, output).await? {
+            Some(reason) => Box::pin(self.poison(&layout, &change, reason, output)).await?,
+            None => {
+                self.send(output).await?;
+                target.counters.add(TableOperation::Read, 1);
+            }
+        }
+        target.layout = Some(layout);
+        Ok(())
+    }
+
+    /// Handles a change of a relation that may have been part of a captured table.
+    pub(super) async fn unknown<P: Publisher>(
+        &mut self,
+        target: &Target,
+        reason: &str,
+        change: &pgoutput::Change,
+        output: &mut Output<'_, '_, P>,
+    ) -> Result<(), Ended> {
+        let (layout, change) = (self.new_layout(target)?, output.change(Rows::of(change, 1)));
+        self.poison(&layout, &change, reason.into(), output).await
+    }
+
+    /// The reason for which a truncate of the relation is not published, if there is one.
+    fn skipped_truncate(&self, target: &Target) -> Option<&'static str> {
+        if target.is_partition {
+            return Some("it empties only one partition of the captured table");
+        }
+        (!self.config.capture.publishes_truncates()).then_some("skipped.operations includes t, or flatten=true is set")
+    }
+
+    /// Takes the target's layout, which is built if it has none. The caller puts it back unless the session ends.
+    async fn take_layout<P: Publisher>(
+        &mut self,
+        target: &mut Target,
+        writer: &mut Writer<'_, P>,
+    ) -> Result<Box<Layout>, Ended> {
+        if let Some(layout) = target.layout.take() {
+            return Ok(layout);
+        }
+        let layout = self.new_layout(target)?;
+        Box::pin(self.schemas.register(layout.subjects().collect(), writer)).await?;
+        Ok(layout)
+    }
+
+    fn new_layout(&self, target: &Target) -> Result<Box<Layout>, Ended> {
+        let table = Table { name: &target.name, relation: &target.described, details: &target.details };
+        self.capture.layout(&table).map(Box::new).map_err(|error| Ended::Fatal(ConnectorError::other(error)))
+    }
+
+    /// Builds the change's records. Returns a reason if that fails, or if the broker refuses one of them.
+    async fn build<P: Publisher>(
+        &mut self,
+        layout: &mut Box<Layout>,
+        change: &Change<'_>,
+        output: &mut Output<'_, '_, P>,
+    ) -> Result<Option<Reason>, Ended> {
+        self.records.clear();
+        if let Some(refusal) = output.writer.refusal(&output.position) {
+            return Ok(Some(refusal.reason.as_str().into()));
+        }
+        if let Some(relaxed) = self.capture.relaxed(layout, change).map(Box::new) {
+            Box::pin(self.schemas.register(relaxed.subjects().collect(), output.writer)).await?;
+            *layout = relaxed;
+        }
+        if let Err(error) = self.capture.records(layout, change, output.transaction, now_micros(), &mut self.records) {
+            return Ok(Some(error.into()));
+        }
+        let commit_time_micros = output.open.map_or(0, OpenTransaction::commit_time_micros);
+        for record in &self.records {
+            if may_be_refused(record)
+                && let Some(reason) =
+                    Box::pin(output.writer.foreseen_refusal(record, &output.position, commit_time_micros)).await?
+            {
+                return Ok(Some(reason.into()));
+            }
+        }
+        Ok(None)
+    }
+
+    async fn send<P: Publisher>(&mut self, output: &mut Output<'_, '_, P>) -> Result<(), Ended> {
+        for record in self.records.drain(..) {
+            output.writer.send_part(record, &output.position, output.open).await?;
+        }
+        output.writer.count_row();
+        Ok(())
+    }
+
+    async fn poison<P: Publisher>(
+        &mut self,
+        layout: &Layout,
+        change: &Change<'_>,
+        reason: Reason,
+        output: &mut Output<'_, '_, P>,
+    ) -> Result<(), Ended> {
+        let (position, ConnectorConfig { slot, dead_letter_topic: topic, .. }) = (&output.position, self.config);
+        let is_final = output.writer.refusal(position).is_some_and(|refusal| refusal.is_final);
+        match self.config.on_error {
+            OnError::Skip => {
+                output.writer.skip_part(position, &*reason);
+                Ok(())
+            }
+            OnError::DeadLetter if !is_final => {
+                let reason = causes::text(&*reason);
+                tracing::warn!(row = %position, reason, %topic, "row sent to the dead-letter topic (on.error=dead-letter)");
+                let source = SourceName { system_id: output.writer.committed().system_id.clone(), slot: slot.clone() };
+                self.records =
+                    vec![layout.dead_letter(topic, &source.transactional_id(), &reason, change, output.transaction)];
+                output.writer.count_dead_letter();
+                self.send(output).await
+            }
+            OnError::Stop | OnError::DeadLetter => {
+                Err(Ended::Fatal(ConnectorError::Row { position: position.clone(), reason }))
+            }
+        }
+    }
+}
+
+fn operation(change: &pgoutput::Change) -> TableOperation {
+    match change {
+        pgoutput::Change::Insert { .. } => TableOperation::Create,
+        pgoutput::Change::Update { .. } => TableOperation::Update,
+        pgoutput::Change::Delete { .. } => TableOperation::Delete,
+        pgoutput::Change::Truncate => TableOperation::Truncate,
+    }
+}

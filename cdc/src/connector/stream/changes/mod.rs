@@ -1,0 +1,284 @@
+//! The messages of a table connector's stream: changes are numbered, and published unless an earlier session has.
+//!
+//! Every change and every transactional message takes an ordinal, captured or not, and every change moves the progress.
+//! So a position means the same whatever the options are, and a transaction can be resumed after they were edited.
+
+mod emitter;
+mod heartbeat;
+mod relations;
+mod reselect;
+mod schemas;
+
+use std::sync::Arc;
+use std::time::UNIX_EPOCH;
+
+use tokio::sync::watch;
+
+use super::reader::Reader;
+use super::writer::Writer;
+use crate::capture::{CONTEXT_PREFIX, Transaction, default_key};
+use crate::catalog::{CapturedTable, CapturedTables};
+use crate::config::ConnectorConfig;
+use crate::connector::error::{ConnectorError, Ended};
+use crate::connector::row::{ChangeId, RowPosition};
+use crate::postgres::Lsn;
+use crate::postgres::pgoutput::{Change, Message, TableMessage};
+use crate::publish::Publisher;
+use crate::source::ReplicationSession;
+use crate::source::chunks::Snapshots;
+use emitter::{Emitter, Output};
+use heartbeat::Heartbeat;
+use relations::{Relations, Resolved};
+
+/// Rows of a chunk after which other tasks get to run, such as the one that reads the next chunk.
+const ROWS_PER_YIELD: usize = 512;
+
+/// The state of a table connector during one session.
+///
+/// Invariant: a captured change that is not published yet is sent whole, is handled as `on.error` says, or ends the stream.
+pub(super) struct ChangeHandler<'a> {
+    config: &'a ConnectorConfig,
+    relations: Relations<'a>,
+    emitter: Emitter<'a>,
+    snapshots: Snapshots,
+    heartbeat: Heartbeat,
+    tables: watch::Receiver<CapturedTables>,
+    /// The open transaction, unless an earlier session has published all of it.
+    transaction: Option<Transaction>,
+    /// The end of the previous transaction, or a position between the two.
+    previous_commit: Option<Lsn>,
+}
+
+/// A reason to act although no message has arrived.
+pub(super) enum Wakeup {
+    Snapshots,
+    Heartbeat,
+    TablesChanged,
+}
+
+impl<'a> ChangeHandler<'a> {
+    /// `slot` is the position at which the stream begins.
+    pub(super) async fn start<P: Publisher>(
+        config: &'a ConnectorConfig,
+        slot: Lsn,
+        reader: &mut Reader<impl ReplicationSession>,
+        writer: &mut Writer<'_, P>,
+    ) -> Result<ChangeHandler<'a>, Ended> {
+        let (url, tables) =
+            (reader.session().url().unwrap_or(&config.postgres).clone(), reader.session().captured_tables());
+        let state = writer.sent().table_state().filter(|state| !state.is_empty());
+        // Debezium has snapshotted the tables. After the other two settings, changes may be missing from the topics.
+        let is_taken_over = config.slot_start_lsn.is_some() && !config.adopt_slot && !config.accept_timeline;
+        let snapshots = Snapshots::start(config, &url, state, is_taken_over && state.is_none(), tables.clone());
+        let mut handler = ChangeHandler {
+            config,
+            snapshots: snapshots.map_err(Ended::Session)?,
+            relations: Relations::new(config),
+            emitter: Emitter::start(config, &url, writer).await?,
+            heartbeat: Heartbeat::start(config),
+            tables,
+            transaction: None,
+            previous_commit: (writer.sent().commit_lsn > Lsn::ZERO).then_some(slot),
+        };
+        handler.check_tables(writer).await?;
+        handler.store_state(writer);
+        Ok(handler)
+    }
+
+    /// Waits until [`wake`](Self::wake) has something to do. Dropping the future loses nothing.
+    pub(super) async fn wakeup(&mut self) -> Wakeup {
+        tokio::select! {
+            biased;
+            Ok(()) = self.tables.changed() => Wakeup::TablesChanged,
+            () = self.heartbeat.due() => Wakeup::Heartbeat,
+            () = self.snapshots.step() => Wakeup::Snapshots,
+        }
+    }
+
+    pub(super) async fn wake<P: Publisher>(&mut self, wakeup: Wakeup, writer: &mut Writer<'_, P>) -> Result<(), Ended> {
+        self.store_state(writer);
+        match wakeup {
+            Wakeup::Snapshots => Ok(()),
+            Wakeup::Heartbeat => writer.send_metadata(self.emitter.capture().heartbeat(now_micros())).await,
+            Wakeup::TablesChanged => self.check_tables(writer).await,
+        }
+    }
+
+    /// Handles a message that concerns no table.
+    pub(super) async fn message<P: Publisher>(
+        &mut self,
+        message: Message,
+        reader: &mut Reader<impl ReplicationSession>,
+        writer: &mut Writer<'_, P>,
+    ) -> Result<(), Ended> {
+        match message {
+            Message::Begin { commit_lsn, commit_time_micros, transaction_id } => {
+                writer.begin_transaction();
+                reader.begin_transaction(commit_lsn, commit_time_micros, transaction_id);
+                let (begin_lsn, previous) = (reader.session().row_lsn(), self.previous_commit);
+                self.transaction = (!reader.is_transaction_published(commit_lsn, writer.sent()))
+                    .then(|| Transaction::new(transaction_id, begin_lsn, commit_lsn, commit_time_micros, previous));
+            }
+            Message::Commit { commit_lsn, end_lsn, commit_time_micros } => {
+                let ordinal = reader.last_ordinal() + 1;
+                reader.end_transaction(commit_lsn, end_lsn)?;
+                self.previous_commit = Some(end_lsn);
+                if let Some(end) =
+                    self.transaction.take().and_then(|ended| self.emitter.capture().end(&ended, end_lsn, ordinal))
+                {
+                    writer.send_metadata(end).await?;
+                }
+                writer.end_transaction(end_lsn, commit_time_micros).await?;
+            }
+            Message::Origin { commit_lsn, name } => {
+                if let Some(transaction) = &mut self.transaction {
+                    transaction.set_origin(name, commit_lsn);
+                }
+            }
+            Message::Emitted { transactional: true, prefix, content, .. } => {
+                Box::pin(self.emitted(&prefix, &content, reader, writer)).await?;
+            }
+            // Its beginning is no valid context or request, and is reported as such.
+            Message::EmittedTooLarge { transactional: true, prefix, beginning, .. } => {
+                Box::pin(self.emitted(&prefix, &beginning, reader, writer)).await?;
+            }
+            Message::Emitted { prefix, .. } if prefix == CONTEXT_PREFIX || Snapshots::is_own_prefix(&prefix) => {
+                tracing::warn!(
+                    prefix,
+                    "a logical message is ignored because it is not transactional; pass true as the first argument of pg_logical_emit_message"
+                );
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Handles a table's description or change.
+    pub(super) async fn table_message<P: Publisher>(
+        &mut self,
+        message: TableMessage,
+        reader: &mut Reader<impl ReplicationSession>,
+        writer: &mut Writer<'_, P>,
+    ) -> Result<(), Ended> {
+        match message {
+            TableMessage::Relation(described) => self.relations.describe(described),
+            TableMessage::Change { relation_id, change } => self.change(relation_id, change, reader, writer).await,
+            TableMessage::Truncate { relation_ids } => {
+                for relation_id in relation_ids {
+                    Box::pin(self.change(relation_id, Change::Truncate, reader, writer)).await?;
+                }
+                Ok(())
+            }
+        }
+    }
+
+    async fn change<P: Publisher>(
+        &mut self,
+        relation_id: u32,
+        mut change: Change,
+        reader: &mut Reader<impl ReplicationSession>,
+        writer: &mut Writer<'_, P>,
+    ) -> Result<(), Ended> {
+        let name = self.relations.name(relation_id)?;
+        let (lsn, transaction_id) = (reader.session().row_lsn(), reader.transaction_id());
+        let id = name.clone().map(|table| ChangeId { command: change.command(), table, lsn });
+        let (position, _) = reader.next_row(name.unwrap_or_default())?;
+        let is_published = reader.is_published(&position, writer.sent(), || id.as_ref().map(ChangeId::to_bytes))?;
+        let is_needed = !is_published || self.config.capture.has_transaction_metadata();
+        let Some(transaction) = self.transaction.as_mut().filter(|_| is_needed) else { return Ok(()) };
+        let resolved = self.relations.resolve(relation_id, reader).await?;
+        let mut output = Output { writer, transaction, open: reader.transaction(), position, lsn };
+        match resolved {
+            Some(Resolved::Captured(target)) if is_published => {
+                return Box::pin(self.emitter.recount(target, &change, &mut output)).await;
+            }
+            _ if is_published => return Ok(()),
+            Some(Resolved::Captured(target)) => {
+                let columns = &target.described.relation.columns;
+                if self.snapshots.change(&target.name, target.details.oid, columns, transaction_id, &change) {
+                    self.emitter.change(target, &mut change, &mut output).await?;
+                }
+            }
+            Some(Resolved::Unknown(target, reason)) => {
+                Box::pin(self.emitter.unknown(target, reason, &change, &mut output)).await?
+            }
+            Some(Resolved::NotCaptured) | None => self.snapshots.not_captured(relation_id),
+        }
+        let position = output.position;
+        self.store_state(writer);
+        writer.end_change(&position, id).await
+    }
+
+    async fn emitted<P: Publisher>(
+        &mut self,
+        prefix: &str,
+        content: &[u8],
+        reader: &mut Reader<impl ReplicationSession>,
+        writer: &mut Writer<'_, P>,
+    ) -> Result<(), Ended> {
+        let (position, _) = reader.next_row(Arc::default())?;
+        let Some(transaction) = &mut self.transaction else { return Ok(()) };
+        if prefix == CONTEXT_PREFIX {
+            if let Err(error) = transaction.set_context(content) {
+                tracing::warn!(commit_lsn = %position.commit_lsn, "a {CONTEXT_PREFIX} message is ignored: {error}");
+            }
+            return Ok(());
+        }
+        if !Snapshots::is_own_prefix(prefix) || writer.sent().covers(position.commit_lsn, position.ordinal) {
+            return Ok(());
+        }
+        let chunk = self.snapshots.message(prefix, content);
+        let has_chunk = chunk.is_some();
+        if let Some(chunk) = chunk {
+            let target = self.relations.snapshotted(&chunk.table);
+            let position = RowPosition { table: target.name.to_string().into(), ..position.clone() };
+            let mut output = Output { writer, transaction, open: None, position, lsn: reader.session().row_lsn() };
+            for (index, row) in chunk.rows.into_iter().enumerate() {
+                self.emitter.snapshot_row(target, (index, &row), &mut output).await?;
+                if (index + 1).is_multiple_of(ROWS_PER_YIELD) {
+                    tokio::task::yield_now().await;
+                }
+            }
+        }
+        // Other connectors' messages stay out of the progress, so that a failover may lose them.
+        if self.store_state(writer) || has_chunk { writer.end_change(&position, None).await } else { Ok(()) }
+    }
+
+    /// Puts the snapshots' state into the progress if it has changed, and returns whether it has.
+    fn store_state<P: Publisher>(&mut self, writer: &mut Writer<'_, P>) -> bool {
+        self.snapshots.take_state().map(|state| writer.set_table_state(&state)).is_some()
+    }
+
+    /// Lists the captured tables in the status, and checks that their topics accept their records.
+    async fn check_tables<P: Publisher>(&mut self, writer: &mut Writer<'_, P>) -> Result<(), Ended> {
+        let (tables, status) = (self.tables.borrow_and_update().clone(), &self.config.status);
+        self.relations.refresh(&tables);
+        status.retain_tables(|name| tables.iter().any(|table| table.name == *name));
+        for table in tables.iter() {
+            let topic = self.config.capture.topic(&table.name);
+            status.table(&table.name, &topic);
+            if let Some(reason) = keyless_records(self.config, table)
+                && writer.requires_keys(&topic.as_str().into()).await?
+            {
+                let reason = format!(
+                    "topic {topic} is compacted, so it refuses records without a key. {reason}, or set the topic's cleanup.policy to delete"
+                );
+                return Err(Ended::Fatal(ConnectorError::other(reason)));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The cause and the fix, if the table's topic gets records without a key.
+fn keyless_records(config: &ConnectorConfig, table: &CapturedTable) -> Option<&'static str> {
+    let columns: Vec<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
+    if config.capture.key_columns(&table.name, &columns, default_key(&table.details)).is_empty() {
+        return Some("The table has no key: add a primary key, set message.key.columns");
+    }
+    config.capture.publishes_truncates().then_some("Truncate events have none: add t to skipped.operations")
+}
+
+fn now_micros() -> i64 {
+    UNIX_EPOCH.elapsed().map_or(0, |since| since.as_micros() as i64)
+}

@@ -1,0 +1,188 @@
+//! The relations that a session has described: whether each is captured, and the layout of its records.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::capture::{Layout, describe};
+use crate::catalog::{CapturedTable, CapturedTables, Lookup, RelationQuery, TableDetails};
+use crate::config::ConnectorConfig;
+use crate::connector::error::{ConnectorError, Ended};
+use crate::connector::stream::reader::Reader;
+use crate::postgres::TableName;
+use crate::postgres::pgoutput::{DescribedRelation, Relation};
+use crate::source::ReplicationSession;
+use crate::status::TableCounters;
+
+/// Most relations that are remembered. Beyond it, those that are not captured are forgotten.
+const RELATIONS_MAX: usize = 10_000;
+/// The layouts are counted after this many may have been built, and dropped if there are more than this. They contain
+/// schemas, and are built again when they are needed.
+const LAYOUTS_MAX: usize = 500;
+
+/// The relations of one session, by OID.
+pub(super) struct Relations<'a> {
+    config: &'a ConnectorConfig,
+    by_id: BTreeMap<u32, Entry>,
+    /// Whether a relation that is not in `by_id` may be one that was forgotten.
+    has_forgotten: bool,
+    /// The number of layouts that may have been built since they were last counted.
+    layouts: usize,
+    /// The captured tables as of the last [`refresh`](Self::refresh).
+    tables: CapturedTables,
+    /// The table of the last chunk.
+    snapshotted: Option<(Arc<CapturedTable>, Target)>,
+}
+
+struct Entry {
+    /// The schema-qualified name in the stream.
+    name: Arc<str>,
+    described: Arc<DescribedRelation>,
+    /// It is looked up at the first change, because the stream also describes partitions whose changes it sends as
+    /// their parent's.
+    state: Option<Resolved>,
+}
+
+/// Whether a relation's changes are captured.
+pub(super) enum Resolved {
+    Captured(Box<Target>),
+    NotCaptured,
+    /// It may have been part of a captured table, for the reason given. Nobody knows which of its columns are masked or
+    /// excluded, so the target has none.
+    Unknown(Box<Target>, String),
+}
+
+/// A table with its columns at one point of the stream.
+pub(super) struct Target {
+    /// The name under which it is captured.
+    pub(super) name: TableName,
+    pub(super) described: Arc<DescribedRelation>,
+    pub(super) details: Arc<TableDetails>,
+    pub(super) is_partition: bool,
+    pub(super) counters: Arc<TableCounters>,
+    /// Built for the first record. Its schemas are registered.
+    pub(super) layout: Option<Box<Layout>>,
+}
+
+impl Target {
+    fn new(name: TableName, described: Arc<DescribedRelation>, details: Arc<TableDetails>) -> Target {
+        Target { name, described, details, is_partition: false, counters: Arc::default(), layout: None }
+    }
+
+    fn counted(self, config: &ConnectorConfig) -> Target {
+        Target { counters: config.status.table(&self.name, &config.capture.topic(&self.name)), ..self }
+    }
+}
+
+impl<'a> Relations<'a> {
+    pub(super) fn new(config: &'a ConnectorConfig) -> Relations<'a> {
+        let (by_id, tables) = Default::default();
+        Relations { config, by_id, has_forgotten: false, layouts: 0, tables, snapshotted: None }
+    }
+
+    /// Takes a description, in place of an earlier one of the same relation.
+    pub(super) fn describe(&mut self, described: DescribedRelation) -> Result<(), Ended> {
+        let Relation { id, schema, name, .. } = &described.relation;
+        if self.by_id.len() >= RELATIONS_MAX && !self.by_id.contains_key(id) {
+            self.by_id.retain(|_, entry| !matches!(entry.state, Some(Resolved::NotCaptured)));
+            self.has_forgotten = true;
+            if self.by_id.len() >= RELATIONS_MAX {
+                let reason = format!(
+                    "more than {RELATIONS_MAX} captured tables and partitions have changes. Divide them among several connectors"
+                );
+                return Err(Ended::Fatal(ConnectorError::other(reason)));
+            }
+        }
+        let (id, name) = (*id, format!("{schema}.{name}").into());
+        self.by_id.insert(id, Entry { name, described: Arc::new(described), state: None });
+        Ok(())
+    }
+
+    /// The relation's name in the stream; `None` if it was forgotten.
+    pub(super) fn name(&self, id: u32) -> Result<Option<Arc<str>>, Ended> {
+        match self.by_id.get(&id) {
+            None if !self.has_forgotten => {
+                let reason = format!("a change of table {id} without a preceding Relation message");
+                Err(Ended::Fatal(ConnectorError::Protocol(reason)))
+            }
+            entry => Ok(entry.map(|entry| Arc::clone(&entry.name))),
+        }
+    }
+
+    /// Looks the relation up, unless that was done since its last description. `None` if it was forgotten.
+    pub(super) async fn resolve(
+        &mut self,
+        id: u32,
+        reader: &mut Reader<impl ReplicationSession>,
+    ) -> Result<Option<&mut Resolved>, Ended> {
+        if self.layouts > LAYOUTS_MAX {
+            if self.targets().filter(|target| target.layout.is_some()).count() > LAYOUTS_MAX {
+                self.targets().for_each(|target| target.layout = None);
+            }
+            self.layouts = 0;
+        }
+        let Some(entry) = self.by_id.get_mut(&id) else { return Ok(None) };
+        if entry.state.is_none() {
+            entry.state = Some(Box::pin(look_up(self.config, &entry.described, reader)).await?);
+        }
+        self.layouts +=
+            usize::from(matches!(&entry.state, Some(Resolved::Captured(target)) if target.layout.is_none()));
+        Ok(entry.state.as_mut())
+    }
+
+    /// The target for the rows of a chunk. Its records have the same schemas as those of the stream.
+    pub(super) fn snapshotted(&mut self, table: &Arc<CapturedTable>) -> &mut Target {
+        self.snapshotted.take_if(|(known, _)| !Arc::ptr_eq(known, table));
+        let config = self.config;
+        let (_, target) = self.snapshotted.get_or_insert_with(|| {
+            let target = Target::new(table.name.clone(), Arc::new(describe(table)), Arc::clone(&table.details));
+            (Arc::clone(table), target.counted(config))
+        });
+        target
+    }
+
+    /// Takes the current list of captured tables. PostgreSQL does not describe a table again when only one of its
+    /// types changes, as by a new enum label, so such a table is looked up again.
+    pub(super) fn refresh(&mut self, tables: &CapturedTables) {
+        let before = std::mem::replace(&mut self.tables, Arc::clone(tables));
+        let types: BTreeMap<u32, _> = before.iter().map(|table| (table.details.oid, &table.details.types)).collect();
+        for details in tables.iter().map(|table| &table.details) {
+            if types.get(&details.oid).is_some_and(|types| **types != details.types) {
+                for entry in self.by_id.values_mut() {
+                    entry.state.take_if(
+                        |state| matches!(state, Resolved::Captured(target) if target.details.oid == details.oid),
+                    );
+                }
+            }
+        }
+    }
+
+    fn targets(&mut self) -> impl Iterator<Item = &mut Target> {
+        self.by_id.values_mut().filter_map(|entry| match &mut entry.state {
+            Some(Resolved::Captured(target)) => Some(&mut **target),
+            _ => None,
+        })
+    }
+}
+
+async fn look_up(
+    config: &ConnectorConfig,
+    described: &Arc<DescribedRelation>,
+    reader: &mut Reader<impl ReplicationSession>,
+) -> Result<Resolved, Ended> {
+    let Relation { id: oid, schema, name, columns } = described.relation.clone();
+    let name = TableName { schema, name };
+    let query = RelationQuery { oid, name: name.clone(), columns, transaction_id: reader.transaction_id() };
+    Ok(match reader.look_up(query).await? {
+        Lookup::Captured { name, details, is_partition } => {
+            let target = Target::new(name, Arc::clone(described), details).counted(config);
+            Resolved::Captured(Box::new(Target { is_partition, ..target }))
+        }
+        Lookup::NotCaptured => Resolved::NotCaptured,
+        Lookup::Unknown(reason) => {
+            let mut blank = DescribedRelation { key_flags: Vec::new(), ..(**described).clone() };
+            blank.relation.columns.clear();
+            let details = Arc::new(TableDetails::named(oid, name.clone()));
+            Resolved::Unknown(Box::new(Target::new(name, Arc::new(blank), details)), reason)
+        }
+    })
+}

@@ -1,0 +1,93 @@
+//! Reads the current values of unchanged TOAST columns from the table (`unavailable.value.mode=reselect`).
+
+use std::time::Duration;
+
+use pillion_trace_context::causes;
+use tokio::time::timeout;
+
+use crate::capture::Reselect;
+use crate::config::ConnectorConfig;
+use crate::postgres::pgoutput::Cell;
+use crate::postgres::quoting::{identifier, literal};
+use crate::postgres::walsender::{RowReader, WalsenderError};
+use crate::postgres::{PostgresUrl, TableName};
+use crate::source::ReplicationError;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+/// Between two checks whether a decoded transaction has become visible.
+const VISIBILITY_DELAY: Duration = Duration::from_millis(10);
+
+/// A connection that is opened when the first value is missing.
+pub(super) struct Reselector<'a> {
+    config: &'a ConnectorConfig,
+    url: PostgresUrl,
+    reader: Option<RowReader>,
+    /// The last transaction that is known to be visible.
+    visible: Option<u32>,
+    is_failing: bool,
+}
+
+impl<'a> Reselector<'a> {
+    pub(super) fn new(config: &'a ConnectorConfig, url: &PostgresUrl) -> Reselector<'a> {
+        Reselector { config, url: url.clone(), reader: None, visible: None, is_failing: false }
+    }
+
+    /// The missing values with their columns' indexes. There are none if the row is gone or PostgreSQL refuses the
+    /// query; the record then has the placeholder and names the columns in a header.
+    pub(super) async fn read(
+        &mut self,
+        (table, oid): (&TableName, u32),
+        wanted: &Reselect<'_>,
+        transaction_id: u32,
+    ) -> Result<Vec<(usize, Cell)>, ReplicationError> {
+        let columns: Vec<String> = wanted.columns.iter().map(|(_, name)| identifier(name)).collect();
+        let equals = |(name, value): &(&str, &bytes::Bytes)| {
+            format!(" AND {} = {}", identifier(name), literal(&String::from_utf8_lossy(value)))
+        };
+        let key: String = wanted.key.iter().map(equals).collect();
+        // Another table may have taken the name, and an inheritance child may have the same key.
+        let query = format!(
+            "SELECT {} FROM {} WHERE (tableoid = {oid} OR tableoid IN (SELECT relid FROM pg_partition_tree({oid}))){key} LIMIT 2",
+            columns.join(", "),
+            table.quoted()
+        );
+        let late = |_| {
+            ReplicationError::Lost(format!("reselecting from {table} took more than {} s", TIMEOUT.as_secs()).into())
+        };
+        match timeout(TIMEOUT, self.rows(&query, transaction_id)).await.map_err(late)? {
+            Ok(rows) => {
+                self.is_failing = false;
+                let row = <[_; 1]>::try_from(rows).map(|[row]| row).unwrap_or_default();
+                Ok(wanted.columns.iter().map(|(index, _)| *index).zip(row).collect())
+            }
+            Err(error @ WalsenderError::Refused { .. }) if self.reader.is_some() => {
+                if !std::mem::replace(&mut self.is_failing, true) {
+                    // The server's message may quote a key.
+                    let reason = causes::text(&error);
+                    let state = reason.rsplit_once("(SQLSTATE ").and_then(|(_, state)| state.get(..5));
+                    tracing::warn!(%table, sqlstate = state, "unchanged TOAST values cannot be reselected, so records have the placeholder. Check that the columns still exist and that the role may SELECT them");
+                }
+                Ok(Vec::new())
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn rows(&mut self, query: &str, transaction_id: u32) -> Result<Vec<Vec<Cell>>, WalsenderError> {
+        let reader = match &mut self.reader {
+            Some(reader) => reader,
+            none => none.insert(RowReader::connect(&self.url, &self.config.slot, self.config.row_bytes_max).await?),
+        };
+        // A commit can be decoded before other sessions see it, and they would read a value older than the change.
+        if self.visible != Some(transaction_id) {
+            let running = format!(
+                "SELECT 1 FROM pg_locks WHERE locktype = 'transactionid' AND granted AND mode = 'ExclusiveLock' AND transactionid = '{transaction_id}'::xid"
+            );
+            while !reader.rows(&running).await?.is_empty() {
+                tokio::time::sleep(VISIBILITY_DELAY).await;
+            }
+            self.visible = Some(transaction_id);
+        }
+        reader.rows(query).await
+    }
+}
