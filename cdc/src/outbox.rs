@@ -8,6 +8,7 @@ pub use crate::admin::audit::{Audit, AuditError, AuditOptions, AuditStage, Audit
 pub use crate::admin::coverage::PruneError;
 pub use crate::admin::dead_letter::{DeadLetter, Emitted, WriteBackError, letters_source, write_back};
 pub use crate::admin::health::{Health, PollingHealth, SlotHealth, TableHealth, health};
+pub use crate::admin::outbox_only::captured_outboxes;
 pub use crate::admin::probe::Probe;
 pub use crate::admin::prune::{PruneOptions, Pruned, prune};
 pub use crate::admin::republish::{

@@ -127,6 +127,10 @@ impl DeadLetter {
 /// # Errors
 /// [`WriteBackError`]; nothing is written then.
 pub async fn write_back(config: &ConnectorConfig, letter: &DeadLetter) -> Result<bool, WriteBackError> {
+    if config.capture.is_enabled() {
+        let (is, own) = ("an outbox".to_owned(), "one with capture=tables".to_owned());
+        return Err(WriteBackError::ForeignSource { is, own });
+    }
     if !letter.truncated.is_empty() {
         return Err(WriteBackError::Truncated(letter.truncated.clone()));
     }

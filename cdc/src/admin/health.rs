@@ -6,8 +6,9 @@
 use std::time::Duration;
 
 use super::coverage::{Coverage, PruneError};
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, OutboxTable};
 use crate::config::{ConnectorConfig, SourceMode};
+use crate::postgres::quoting::array;
 use crate::postgres::{Control, ControlError, Lsn, TableName};
 use crate::preflight::{self, SlotState};
 use crate::progress::Progress;
@@ -85,10 +86,16 @@ pub async fn health(config: &ConnectorConfig) -> Result<Health, ControlError> {
         Some(state) => Some(slot_health(&control, &config.slot, server, state).await?),
         None => None,
     };
-    let catalog = Catalog::of(control.client(), &config.tables, &config.publication).await?;
-    let mut tables = Vec::with_capacity(catalog.tables.len());
-    for table in &catalog.tables {
-        tables.extend(table_health(&control, table.name()).await?);
+    let (catalog, mut tables);
+    if config.capture.is_enabled() {
+        catalog = preflight::captured::load(control.client(), config).await?.catalog;
+        tables = estimated_health(&control, &catalog).await?;
+    } else {
+        catalog = Catalog::of(control.client(), &config.tables, &config.publication).await?;
+        tables = Vec::with_capacity(catalog.tables.len());
+        for table in &catalog.tables {
+            tables.extend(table_health(&control, table.name()).await?);
+        }
     }
     let cluster = match identity::source_name(&control, config).await? {
         Ok(source) => inspection::health(config, &source).await,
@@ -179,4 +186,27 @@ async fn table_health(control: &Control, table: &TableName) -> Result<Option<Tab
         bytes: bytes.unsigned_abs(),
         partitions: partitions.unsigned_abs(),
     }))
+}
+
+/// As [`table_health`] for captured tables, in one query and from the statistics alone: measuring a table's size locks it.
+async fn estimated_health(control: &Control, catalog: &Catalog) -> Result<Vec<TableHealth>, ControlError> {
+    let query = "select (sum(c.reltuples) filter (where c.reltuples >= 0 and c.relkind = 'r'))::int8,
+            coalesce(sum((select sum(greatest(relpages, 0)) from pg_class where oid = any(
+                array[c.oid, c.reltoastrelid] || array(select indexrelid from pg_index where indrelid = c.oid)))), 0)::int8
+            * current_setting('block_size')::int8
+        from unnest($1::oid[], $2::oid[]) member (position, oid) left join pg_class c using (oid)
+        group by position order by position";
+    let positions =
+        (0..).zip(&catalog.tables).flat_map(|(position, table)| table.members.iter().map(move |_| position));
+    let (positions, oids) = (array(positions), array(catalog.members().map(|member| member.oid)));
+    let rows = control.client().query(query, &[&positions, &oids]).await?;
+    let health = |(table, row): (&OutboxTable, &tokio_postgres::Row)| {
+        Ok(TableHealth {
+            table: table.name().clone(),
+            rows: row.try_get::<_, Option<i64>>(0)?.map(i64::unsigned_abs),
+            bytes: row.try_get::<_, i64>(1)?.unsigned_abs(),
+            partitions: table.members[1..].iter().filter(|member| !member.is_partitioned).count() as u64,
+        })
+    };
+    catalog.tables.iter().zip(&rows).map(health).collect()
 }

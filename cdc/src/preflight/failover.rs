@@ -38,7 +38,11 @@ pub(crate) async fn synchronous_standby(client: &Client, slot: &str) -> Result<O
 }
 
 /// What a failover would cost, if this server is a primary with standbys.
-pub(crate) async fn warnings(client: &Client, slot: &str) -> Result<Vec<String>, ControlError> {
+pub(crate) async fn warnings(client: &Client, slot: &str, has_tables: bool) -> Result<Vec<String>, ControlError> {
+    let (init, repair) = match has_tables {
+        true => ("pillion cdc init --apply", "pillion cdc snapshot"),
+        false => ("pillion outbox init --apply", "pillion outbox audit --repair"),
+    };
     let mut warnings: Vec<String> =
         synchronous_standby(client, slot).await?.map(|found| found.warning().to_owned()).into_iter().collect();
     // A walsender without a database is a physical one. Every role may read these columns.
@@ -52,13 +56,13 @@ pub(crate) async fn warnings(client: &Client, slot: &str) -> Result<Vec<String>,
     }
     let Some(synchronized) = row.try_get::<_, Option<String>>(1)? else {
         warnings.push(format!(
-            "the server has standbys, and before PostgreSQL 17 slot {slot} does not survive a failover. Let Patroni (permanent slots) or pg_failover_slots copy it. Otherwise, after a failover run `pillion outbox init --apply`, start once with --adopt-slot, and run `pillion outbox audit --repair`"
+            "the server has standbys, and before PostgreSQL 17 slot {slot} does not survive a failover. Let Patroni (permanent slots) or pg_failover_slots copy it. Otherwise, after a failover run `{init}`, start once with --adopt-slot, and run `{repair}`"
         ));
         return Ok(warnings);
     };
     if slot::read(client, slot).await?.is_some_and(|state| !state.is_failover) {
         warnings.push(format!(
-            "slot {slot} is not a failover slot, so it is lost in a failover. Stop the connector and run `pillion outbox init --apply`, which makes it one"
+            "slot {slot} is not a failover slot, so it is lost in a failover. Stop the connector and run `{init}`, which makes it one"
         ));
     }
     if synchronized.trim().is_empty() {

@@ -1,16 +1,19 @@
 //! `pillion cdc`: the outbox connector alone.
 
 use anyhow::Result;
-use clap::Args;
+use clap::{Args, Subcommand};
 
 use super::flags::{ConfigurationFlags, ConnectorFlags};
+use super::outbox::capture_init::Init;
 use super::process::{self, Kind};
 use crate::config::Parts;
 use crate::{sidecar, signals};
 
 /// Run only the outbox connector, publishing to pillion or any Kafka cluster
 #[derive(Debug, Args)]
-#[command(after_help = "\
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "\
 Examples:
   pillion cdc --postgres postgresql://shop:secret@localhost/shop --bootstrap 127.0.0.1:9092
   pillion cdc --postgres URL --bootstrap kafka-1:9092,kafka-2:9092 --table orders.outbox
@@ -25,16 +28,29 @@ The database needs wal_level=logical, a publication with the outbox table, and a
 `pillion outbox init --apply` creates them, and so does --auto-init at startup.
 
 A connector's fatal error ends the process. With --set on.failure=pause the connector is retried
-instead, and the other connectors keep running.")]
+instead, and the other connectors keep running."
+)]
 pub(super) struct Arguments {
+    #[command(subcommand)]
+    command: Option<Command>,
     #[command(flatten)]
     connector: ConnectorFlags,
     #[command(flatten)]
     configuration: ConfigurationFlags,
 }
 
+#[derive(Debug, Subcommand)]
+enum Command {
+    Init(Init),
+}
+
 impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
+        if let Some(command) = self.command {
+            return match command {
+                Command::Init(init) => init.execute(),
+            };
+        }
         let read = move || {
             self.configuration.read(Parts { broker: false, connector: true }, |layers| {
                 self.connector.add_to(layers);

@@ -1,5 +1,6 @@
 //! Which connectors of a configuration a command is about.
 
+use std::cell::Cell;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
@@ -30,6 +31,9 @@ pub(super) struct ConnectorsFlags {
     command_config: Option<PathBuf>,
     #[command(flatten)]
     configuration: ConfigurationFlags,
+    /// Whether the configuration's warnings were printed.
+    #[arg(skip)]
+    has_warned: Cell<bool>,
 }
 
 /// A connector by name.
@@ -43,10 +47,40 @@ pub(super) struct Chosen {
 impl ConnectorsFlags {
     /// All that are meant, one at least.
     pub(super) fn all(&self) -> Result<Vec<Chosen>> {
+        self.read(&self.source)
+    }
+
+    /// Those that are meant and read an outbox, one at least.
+    pub(super) fn outboxes(&self) -> Result<Vec<Chosen>> {
+        let mut chosen = self.all()?;
+        chosen.retain(|one| !one.config.capture.is_enabled());
+        if chosen.is_empty() {
+            bail!(
+                "this command works only on an outbox, and the connector has capture=tables. To publish a captured \
+                 table's rows again, run `pillion cdc snapshot`"
+            );
+        }
+        Ok(chosen)
+    }
+
+    /// The configuration's connectors with `capture=tables`, also those that `--connector` leaves out.
+    pub(super) fn table_connectors(&self) -> Result<Vec<Chosen>> {
+        let mut all = match self.source.connector {
+            // The others need not be valid here: their secrets may be missing, for example.
+            Some(_) => self
+                .read(&SourceFlags { postgres: self.source.postgres.clone(), ..SourceFlags::default() })
+                .unwrap_or_default(),
+            None => self.all()?,
+        };
+        all.retain(|one| one.config.capture.is_enabled());
+        Ok(all)
+    }
+
+    fn read(&self, source: &SourceFlags) -> Result<Vec<Chosen>> {
         let parts = Parts { broker: false, connector: true };
         let profile = self.profile.as_ref().map(|name| Profiles::load()?.get(name).cloned()).transpose()?;
         let layers = self.configuration.layers(parts, |layers| {
-            self.source.add_to(layers);
+            source.add_to(layers);
             for (key, value) in profile.iter().flat_map(|profile| profile.settings()) {
                 layers.add_flag("--profile", key, value.to_owned());
             }
@@ -54,7 +88,9 @@ impl ConnectorsFlags {
                 layers.add_flag("--bootstrap", config::BOOTSTRAP_SERVERS, bootstrap.clone());
             }
         });
-        print_warnings(&layers)?;
+        if !self.has_warned.replace(true) {
+            print_warnings(&layers)?;
+        }
         let configuration = Configuration::read(layers, parts)?;
         let plain = self.source.connector.clone().unwrap_or_else(|| "default".to_owned());
         let mut chosen = listed(configuration, plain);
@@ -99,7 +135,15 @@ impl ConnectorsFlags {
 
     /// The one that is meant.
     pub(super) fn one(&self) -> Result<Chosen> {
-        let mut chosen = self.all()?;
+        Self::only(self.all()?)
+    }
+
+    /// The one that is meant and reads an outbox.
+    pub(super) fn one_outbox(&self) -> Result<Chosen> {
+        Self::only(self.outboxes()?)
+    }
+
+    fn only(mut chosen: Vec<Chosen>) -> Result<Chosen> {
         match chosen.pop() {
             Some(one) if chosen.is_empty() => Ok(one),
             last => {

@@ -1,6 +1,7 @@
 //! `pillion outbox`: the database's side of the connector, from setting up to cleaning up.
 
 mod audit;
+pub(super) mod capture_init;
 mod init;
 mod prune;
 mod republish;

@@ -135,6 +135,9 @@ pub async fn audit(
     options: &AuditOptions,
     on_progress: &(dyn Fn(AuditStage, u64, u64) + Sync),
 ) -> Result<Audit, AuditError> {
+    if config.capture.is_enabled() {
+        return Err(AuditError::NotReady(super::outbox_only::NO_OUTBOX.to_owned()));
+    }
     let router =
         Router::new(config.router.clone()).map_err(AuditError::not_ready)?.with_row_bytes_max(config.row_bytes_max);
     let _lock = if options.repair { Some(repair::lock(config).await?) } else { None };

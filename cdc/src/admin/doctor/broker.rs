@@ -5,14 +5,14 @@ use std::time::Duration;
 use pillion_client::{Client, ErrorCode, NewTopic, TransactionalConfig};
 use pillion_trace_context::causes;
 
-use super::{Finding, Reporter, Verdict};
+use super::{Finding, Reporter, Verdict, captured};
 use crate::config::{ConnectorConfig, Delivery};
 use crate::preflight::Check;
 use crate::progress::{SourceName, system_id_of};
 use crate::publish::{KafkaCluster, progress_topic};
 
 /// Longest wait for an answer. A cluster that takes longer is as good as away.
-const TIMEOUT: Duration = Duration::from_secs(15);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(15);
 /// Stands for the topics that rows are routed to.
 const TOPIC: &str = "outbox.event.pillion-doctor";
 
@@ -28,7 +28,10 @@ pub(super) async fn check(config: &ConnectorConfig, reporter: &Reporter<'_>) -> 
         Ok(Ok(client)) => {
             let mut findings = vec![Finding::passed(Check::Broker, servers)];
             reporter.report(&findings);
-            findings.push(topics(&client, config).await);
+            match config.capture.is_enabled() {
+                true => findings.extend(captured::destinations(&client, config).await),
+                false => findings.push(creation(&client, config, TOPIC).await),
+            }
             findings.extend(progress(&client, config).await);
             reporter.report(&findings);
             findings.push(transactions(&client, config).await);
@@ -44,13 +47,14 @@ pub(super) async fn check(config: &ConnectorConfig, reporter: &Reporter<'_>) -> 
     vec![Finding { check: Check::Broker, verdict: Verdict::Failed, message }]
 }
 
-async fn topics(client: &Client, config: &ConnectorConfig) -> Finding {
-    let settings = config.topic_creation.of(TOPIC);
+/// Whether `topic` could be created.
+pub(super) async fn creation(client: &Client, config: &ConnectorConfig, topic: &str) -> Finding {
+    let settings = config.topic_creation.of(topic);
     let wanted = NewTopic {
         partitions: settings.partitions,
         replication_factor: settings.replication_factor,
         configs: settings.configs,
-        ..NewTopic::new(TOPIC)
+        ..NewTopic::new(topic)
     };
     let outcome = match client.admin().validate_topics(vec![wanted], TIMEOUT).await {
         Ok(mut outcomes) => outcomes.pop().map_or(Ok(()), |outcome| outcome.result),

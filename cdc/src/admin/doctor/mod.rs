@@ -2,6 +2,7 @@
 
 mod advice;
 mod broker;
+mod captured;
 mod polled;
 mod start;
 
@@ -256,13 +257,14 @@ impl Found {
     async fn look(&mut self, control: &Control, config: &ConnectorConfig) -> Result<(), ControlError> {
         let (client, source) = (control.client(), config.source());
         self.connection(client, config).await?;
-        let catalog = Catalog::of(client, &config.tables, &config.publication).await?;
         let mut failures = server::check(control).await?;
         server::capacity(client, config, &mut failures).await?;
-        failures.extend(preflight::replicated(client, config, &catalog).await?);
-        self.report(failures, &catalog, config);
-        if self.0.iter().all(|found| found.check != Check::Tables) && !catalog.tables.is_empty() {
-            self.0.push(Finding::passed(Check::Tables, format!("{} published", names(&catalog))));
+        for failure in failures {
+            self.of(failure.check(), Verdict::Failed, failure.to_string());
+        }
+        match config.capture.is_enabled() {
+            true => self.captured(client, config).await?,
+            false => self.outbox(client, config).await?,
         }
         let mut warnings = Vec::new();
         advice::slot(client, &source, &mut warnings).await?;
@@ -270,9 +272,18 @@ impl Found {
         if let Some(holder) = preflight::holder(client, &source.slot).await? {
             self.0.push(Finding::passed(Check::Slot, format!("{} is in use by {holder}", source.slot)));
         }
-        let mut warnings = failover::warnings(client, &source.slot).await?;
+        let mut warnings = failover::warnings(client, &source.slot, config.capture.is_enabled()).await?;
         advice::settings(client, &mut warnings).await?;
         self.warn(Check::Settings, warnings);
+        Ok(())
+    }
+
+    async fn outbox(&mut self, client: &Client, config: &ConnectorConfig) -> Result<(), ControlError> {
+        let catalog = Catalog::of(client, &config.tables, &config.publication).await?;
+        self.report(preflight::replicated(client, config, &catalog).await?, &catalog, config);
+        if self.0.iter().all(|found| found.check != Check::Tables) && !catalog.tables.is_empty() {
+            self.0.push(Finding::passed(Check::Tables, format!("{} published", names(&catalog))));
+        }
         if let Some(prefix) = config.published_message_prefix() {
             match advice::emitters(client, &catalog, prefix).await? {
                 (true, message) => self.of(Check::Role, Verdict::Warning, message),

@@ -60,6 +60,7 @@ async fn rehearse(config: &ConnectorConfig) -> Result<(), ReplicationError> {
     let options = Options { choices: choices(config), has_predecessor, ..Options::new(config) };
     match &progress.snapshot {
         _ if is_polled => polling::check_resume(control, options, server.timeline, &progress).await.map_err(of_stopped),
+        Some(_) if config.capture.is_enabled() => Ok(()),
         Some(_) => snapshot::check_unfinished(control, options, &progress).await,
         None => Ok(()),
     }

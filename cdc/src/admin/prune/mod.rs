@@ -93,6 +93,9 @@ async fn in_transaction<T, E: From<tokio_postgres::Error>>(
 /// # Errors
 /// [`PruneError`]; what was removed before stays removed.
 pub async fn prune(config: &ConnectorConfig, options: &PruneOptions) -> Result<Vec<Pruned>, PruneError> {
+    if config.capture.is_enabled() {
+        return Err(PruneError::OtherHistory("that of a connector with capture=tables, which has no outbox"));
+    }
     let control = Control::connect(&config.postgres).await?;
     let client = control.client();
     let (query, seconds) =

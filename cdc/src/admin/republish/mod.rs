@@ -131,6 +131,9 @@ pub async fn republish_with<C: Cluster>(
 
 /// A transaction in which everything is read, so that all tables are seen as of one moment.
 async fn begin(config: &ConnectorConfig, from: &RepublishFrom) -> Result<(Control, Vec<Table>), RepublishError> {
+    if config.capture.is_enabled() {
+        return Err(RepublishError::Row { id: String::new(), source: super::outbox_only::NO_OUTBOX.into() });
+    }
     let control = Control::connect(&config.postgres).await?;
     let mut begin = stored::begin(None);
     if let RepublishFrom::Lsn(_) = from {

@@ -38,7 +38,7 @@ pub(super) struct Outbox {
 
 impl Outbox {
     pub(super) fn execute(self) -> Result<()> {
-        let one = self.connectors.one()?;
+        let one = self.connectors.one_outbox()?;
         process::run(Kind::Tool, async {
             let client = Cluster::of_connector(&one.config).connect().await?;
             let measured = measure(&client, &one, self.records).await;

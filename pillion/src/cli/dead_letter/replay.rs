@@ -48,7 +48,7 @@ pub(super) struct Replay {
 
 impl Replay {
     pub(super) fn execute(self) -> Result<()> {
-        let one = self.connectors.one()?;
+        let one = self.connectors.one_outbox()?;
         process::run(Kind::Tool, async {
             let config = &one.config;
             let client = Cluster::of_connector(config).connect().await?;

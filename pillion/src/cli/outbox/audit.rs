@@ -54,7 +54,7 @@ pub(super) struct Audit {
 
 impl Audit {
     pub(super) fn execute(self) -> Result<()> {
-        let chosen = self.connectors.all()?;
+        let chosen = self.connectors.outboxes()?;
         let mut options = AuditOptions::default();
         (options.since_ms, options.wait, options.repair) = (self.since, self.wait, self.repair);
         process::run(Kind::Tool, async {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
 use pillion_cdc::checks::{self, Verdict};
-use pillion_cdc::outbox::{self, Setup};
+use pillion_cdc::outbox::{self, Setup, SetupInspection};
 use pillion_cdc::{ConnectorConfig, SourceMode, TableName};
 use serde_json::json;
 
@@ -77,6 +77,9 @@ enum Interval {
 impl Init {
     pub(super) fn execute(self) -> Result<()> {
         let config = self.read()?;
+        if config.capture.is_enabled() && self.inbox.is_none() {
+            anyhow::bail!("the connector has capture=tables and no outbox. Set it up with `pillion cdc init`");
+        }
         let setup = Setup {
             role: self.role.clone(),
             partitions: self.partitioned.map(|interval| match interval {
@@ -142,13 +145,7 @@ async fn warn_of_problems(config: &ConnectorConfig, setup: &Setup) -> Result<()>
 async fn apply(config: &ConnectorConfig, setup: &Setup) -> Result<Vec<String>> {
     let (source, database) = (config.source(), &config.postgres);
     let before = outbox::inspect(config, setup).await?;
-    if !before.problems.is_empty() {
-        anyhow::bail!(
-            "{}\nNothing was changed in {database}. Fix the above and run this command again, or omit --apply to print \
-             the SQL for an administrator.",
-            before.problems.join("\n")
-        );
-    }
+    require_none(&before.problems, config)?;
     outbox::apply(database, &source, setup).await?;
     let failures: Vec<String> = match setup.is_polled {
         true => {
@@ -164,10 +161,26 @@ async fn apply(config: &ConnectorConfig, setup: &Setup) -> Result<Vec<String>> {
         let list: String = failures.iter().map(|failure| format!("\n  - {failure}")).collect();
         anyhow::bail!("{database} is not ready yet:{list}");
     }
+    Ok(summary(&before, config))
+}
+
+/// Fails with the problems that keep `--apply` from changing anything.
+pub(super) fn require_none(problems: &[String], config: &ConnectorConfig) -> Result<()> {
+    anyhow::ensure!(
+        problems.is_empty(),
+        "{}\nNothing was changed in {}. Fix the above and run this command again, or omit --apply to print the SQL for \
+         an administrator.",
+        problems.join("\n"),
+        config.postgres
+    );
+    Ok(())
+}
+
+/// The lines that say which objects `--apply` has created.
+pub(super) fn summary(before: &SetupInspection, config: &ConnectorConfig) -> Vec<String> {
     let line = |(object, exists): &(String, bool)| format!("{} {object}", if *exists { "found  " } else { "created" });
-    let mut summary: Vec<String> = before.objects.iter().map(line).collect();
-    summary.push(format!("{database} is ready. Start the connector with `pillion run` and the same settings."));
-    Ok(summary)
+    let ready = format!("{} is ready. Start the connector with `pillion run` and the same settings.", config.postgres);
+    before.objects.iter().map(line).chain([ready]).collect()
 }
 
 async fn apply_inbox(config: &ConnectorConfig, table: &TableName) -> Result<String> {

@@ -52,11 +52,11 @@ pub(super) struct Prune {
 
 impl Prune {
     pub(super) fn execute(self) -> Result<()> {
-        let chosen = self.connectors.all()?;
+        let (chosen, capturing) = (self.connectors.outboxes()?, self.connectors.table_connectors()?);
         let options =
             PruneOptions { older_than: self.older_than, batch: self.batch, wait: self.wait, dry_run: self.dry_run };
         let Some(every) = self.every else {
-            return process::run(Kind::Tool, prune_all(&chosen, &options, self.json));
+            return process::run(Kind::Tool, prune_all(&chosen, &capturing, &options, self.json));
         };
         process::run(Kind::Conversation, async {
             let stop = signals::stop_on_signal()?;
@@ -64,7 +64,7 @@ impl Prune {
                 // What ends one round may have passed by the next one.
                 tokio::select! {
                     () = stop.cancelled() => return Ok(()),
-                    outcome = prune_all(&chosen, &options, self.json) => if let Err(error) = outcome {
+                    outcome = prune_all(&chosen, &capturing, &options, self.json) => if let Err(error) = outcome {
                         tracing::warn!("{error:#}");
                     },
                 }
@@ -77,8 +77,19 @@ impl Prune {
     }
 }
 
-async fn prune_all(chosen: &[Chosen], options: &PruneOptions, is_json: bool) -> Result<()> {
+async fn prune_all(chosen: &[Chosen], capturing: &[Chosen], options: &PruneOptions, is_json: bool) -> Result<()> {
     for one in chosen {
+        for Chosen { name, config } in capturing {
+            let captured = outbox::captured_outboxes(&one.config, config).await;
+            let captured =
+                captured.with_context(|| format!("cannot check whether connector {name} captures the outbox"))?;
+            if let Some(table) = captured.first() {
+                anyhow::bail!(
+                    "connector {name} captures table {table} and would publish the deletes, so it was not pruned. Add \
+                     the table to that connector's table.exclude.list"
+                );
+            }
+        }
         let pruned = match outbox::prune(&one.config, options).await {
             pruned if chosen.len() > 1 => pruned.with_context(|| format!("connector {}", one.name))?,
             pruned => pruned?,

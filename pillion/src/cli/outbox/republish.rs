@@ -41,7 +41,7 @@ pub(super) struct Republish {
 
 impl Republish {
     pub(super) fn execute(self) -> Result<()> {
-        let one = self.connectors.one()?;
+        let one = self.connectors.one_outbox()?;
         process::run(Kind::Tool, async {
             if !self.dry_run {
                 Cluster::of_connector(&one.config).connect().await?.shutdown().await;

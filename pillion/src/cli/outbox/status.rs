@@ -54,7 +54,10 @@ impl Status {
             for (one, health) in &asked {
                 match &health.slot {
                     None if health.polling.is_some() => {}
-                    None => bail!("replication slot {} does not exist: run `pillion outbox init`", one.config.slot),
+                    None => {
+                        let command = if one.config.capture.is_enabled() { "cdc" } else { "outbox" };
+                        bail!("replication slot {} does not exist: run `pillion {command} init`", one.config.slot)
+                    }
                     Some(slot) if slot.is_lost => {
                         bail!(
                             "replication slot {} is invalidated; `pillion doctor` shows how to recover",
