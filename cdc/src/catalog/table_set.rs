@@ -87,18 +87,23 @@ impl TableSet {
         self.catalog.tables.iter().find(|table| table.root().oid == oid)
     }
 
-    /// The tables that the stream sends completely.
-    pub(crate) fn captured(&self) -> CapturedTables {
-        let captured = |table: &OutboxTable| CapturedTable {
+    /// A table as it is captured, or will be once it is published.
+    pub(crate) fn describe(&self, table: &OutboxTable) -> CapturedTable {
+        CapturedTable {
             name: self.name(table).clone(),
             details: Arc::clone(self.details(table.root())),
             is_partitioned: table.root().is_partitioned,
             columns: table.relation().columns,
             row_filter: table.row_filter(),
             publication_entry: table.root().published.as_ref().map_or(0, |published| published.entry),
-        };
+        }
+    }
+
+    /// The tables that the stream sends completely.
+    pub(crate) fn captured(&self) -> CapturedTables {
         let is_sent = |table: &&OutboxTable| table.is_published() && table.leaves().all(|leaf| leaf.is_logged);
-        let mut tables: Vec<CapturedTable> = self.catalog.tables.iter().filter(is_sent).map(captured).collect();
+        let mut tables: Vec<CapturedTable> =
+            self.catalog.tables.iter().filter(is_sent).map(|table| self.describe(table)).collect();
         tables.sort_by(|one, other| one.name.cmp(&other.name));
         tables.into()
     }

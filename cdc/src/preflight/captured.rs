@@ -1,6 +1,7 @@
 //! What must be true of a database before its tables can be captured. The connector, `cdc init` and doctor share it.
 
 use super::{Check, CheckFailure, identity, slot};
+use crate::capture::default_key;
 use crate::catalog::{OutboxTable, TableSet, TableTracker, attached};
 use crate::config::ConnectorConfig;
 use crate::postgres::quoting::{array, identifier, literal};
@@ -51,7 +52,7 @@ pub(crate) async fn load(client: &Client, config: &ConnectorConfig) -> Result<Ta
 pub(crate) fn key(config: &ConnectorConfig, tables: &TableSet, table: &OutboxTable) -> Vec<String> {
     let details = tables.details(table.root());
     let columns: Vec<&str> = details.columns.iter().map(|column| column.name.as_str()).collect();
-    config.capture.key_columns(tables.name(table), &columns, &details.primary_key)
+    config.capture.key_columns(tables.name(table), &columns, default_key(details))
 }
 
 /// Checks the publication, the tables and their columns.
@@ -151,7 +152,8 @@ fn missing_from_stream(config: &ConnectorConfig, table: &OutboxTable) -> Vec<Str
 
 /// The column options that do not fit the tables.
 fn columns(config: &ConnectorConfig, tables: &TableSet) -> Vec<String> {
-    let mut problems = Vec::new();
+    let described: Vec<_> = tables.catalog.tables.iter().map(|table| tables.describe(table)).collect();
+    let mut problems: Vec<String> = config.capture.check_tables(&described).iter().map(ToString::to_string).collect();
     // Nobody has listed such a child, so nobody may have thought of its columns.
     for (parent, child) in tables.children.iter().filter_map(|pair| tables.table(pair.0).zip(tables.table(pair.1))) {
         let (columns, parent, child) = (&tables.details(parent.root()).columns, tables.name(parent), child.name());
@@ -210,7 +212,7 @@ pub(crate) async fn warnings(
         let key = key(config, tables, table);
         if key.is_empty() {
             warnings.push(format!(
-                "table {name} has no primary key, so its records have no key and it gets no snapshot. Name the columns of a unique index in message.key.columns"
+                "table {name} has no primary key or unique index, so its records have no key and it gets no snapshot. Add a primary key"
             ));
         } else if details.unique_indexes.iter().any(|index| index.is_deferrable && index.columns == key) {
             warnings.push(format!(

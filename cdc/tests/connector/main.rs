@@ -3,6 +3,7 @@
 
 #![allow(clippy::unwrap_used)]
 
+mod captured_tables;
 mod channel_binding;
 mod column_types;
 mod connection_settings;

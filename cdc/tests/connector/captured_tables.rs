@@ -1,0 +1,308 @@
+//! Which tables a table connector captures, what it refuses, and what it changes in the database.
+
+use anyhow::Result;
+use pillion_cdc::ConnectorConfig;
+use pillion_cdc::checks::{Check, Verdict};
+use pillion_cdc::outbox::{self, AuditOptions, PruneOptions, RepublishFrom, Setup};
+use pillion_test_postgres::Server;
+use serde_json::Value;
+use tokio_postgres::Client;
+
+use crate::findings::assert_says;
+use crate::recorder::Recorder;
+use crate::{halt, server_version, start, until, until_true};
+
+async fn database(sql: &str) -> Result<(Server, Client, Recorder)> {
+    let server = Server::start().await?;
+    let client = server.connect().await?;
+    client.batch_execute(sql).await?;
+    Ok((server, client, Recorder::default()))
+}
+
+/// A connector with `auto.init` and without snapshots.
+fn config(server: &Server, tables: &str) -> ConnectorConfig {
+    let common = [("capture", "tables"), ("preset", "readable"), ("snapshot.mode", "no_data")];
+    with(with(crate::config(server), &common), &[("table.include.list", tables)])
+}
+
+fn with(mut config: ConnectorConfig, options: &[(&str, &str)]) -> ConnectorConfig {
+    options.iter().for_each(|(name, value)| config.set(name, value).unwrap());
+    config
+}
+
+async fn init(config: &ConnectorConfig) -> Result<()> {
+    assert_eq!(outbox::apply_capture(config, &Setup::default()).await?, [""; 0]);
+    Ok(())
+}
+
+/// Waits for the insert of the last of `expected`, which are `topic:id` without the topic prefix, and compares all.
+async fn assert_inserts(recorder: &Recorder, expected: &[&str]) {
+    let inserts = || -> Vec<String> {
+        let insert = |event: &pillion_cdc::router::OutboxEvent| {
+            let value: Value = serde_json::from_slice(event.value.as_ref()?).unwrap();
+            let topic = event.topic.strip_prefix("pillion.")?;
+            (value["op"] == "c").then(|| format!("{topic}:{}", value["after"]["id"]))
+        };
+        recorder.events().iter().filter_map(insert).collect()
+    };
+    let last = expected[expected.len() - 1];
+    until(last, || inserts().iter().any(|insert| insert == last)).await;
+    assert_eq!(inserts(), expected);
+}
+
+async fn published(client: &Client) -> Result<Vec<String>> {
+    let rows = client.query("select prrelid::regclass::text from pg_publication_rel order by 1", &[]).await?;
+    Ok(rows.iter().map(|row| row.get(0)).collect())
+}
+
+/// The statements in backticks that follow "Run".
+fn fixes(message: &str) -> Vec<&str> {
+    message.split("Run `").skip(1).filter_map(|rest| rest.split('`').next()).collect()
+}
+
+#[tokio::test]
+async fn unusable_identities_are_refused_before_anything_is_published_and_the_printed_statements_fix_them() -> Result<()>
+{
+    let (server, client, recorder) = database(
+        r#"create table good (id int primary key);
+        create table "key""less" (id int);
+        create table nothing (id int primary key); alter table nothing replica identity nothing;
+        create table deferred (id int primary key deferrable);
+        create table dropped (id int not null); create unique index gone on dropped (id);
+        alter table dropped replica identity using index gone; drop index gone;
+        create table narrow (id int primary key, code int not null unique);
+        alter table narrow replica identity using index narrow_code_key;
+        create table indexed (id int not null unique);
+        create table parent (id int primary key); create table child () inherits (parent);
+        create table parts (id int primary key) partition by hash (id); alter table parts replica identity full;
+        create table part partition of parts for values with (modulus 1, remainder 0);
+        create unlogged table fast (id int primary key)"#,
+    )
+    .await?;
+    let config =
+        || config(&server, r#"public\.(good|key"less|nothing|deferred|dropped|narrow|indexed|parent|parts|fast)"#);
+    let said = halt(config(), &recorder).await?;
+    let identity =
+        |table: &str, identity: &str| format!(r#"ALTER TABLE "public"."{table}" REPLICA IDENTITY {identity}"#);
+    let expected = [
+        identity("child", "FULL"),
+        identity("deferred", "FULL"),
+        identity("dropped", "FULL"),
+        r#"ALTER TABLE "public"."fast" SET LOGGED"#.to_owned(),
+        identity("indexed", r#"USING INDEX "indexed_id_key""#),
+        identity(r#"key""less"#, "FULL"),
+        identity("narrow", "DEFAULT"),
+        identity("nothing", "DEFAULT"),
+        identity("part", "FULL"),
+    ];
+    assert_eq!(fixes(&said), expected, "{said}");
+    assert_eq!(outbox::apply_capture(&config(), &Setup::default()).await?.len(), expected.len());
+    assert_says(&config(), Check::Tables, Verdict::Failed, &expected[0]).await;
+    let created = "select from pg_publication union all select from pg_replication_slots";
+    assert!(client.query(created, &[]).await?.is_empty());
+
+    client.batch_execute(&expected.join(";")).await?;
+    let running = start(config(), &recorder);
+    running.until_streaming().await;
+    for table in published(&client).await? {
+        client.batch_execute(&format!("update {table} set id = id; delete from {table}")).await?;
+    }
+    client.batch_execute("insert into parts values (1); insert into child values (2)").await?;
+    assert_inserts(&recorder, &["public.parts:1", "public.child:2"]).await;
+    assert!(client.query("select from pg_tables where tablename = 'outbox'", &[]).await?.is_empty());
+    Ok(running.stop().await?)
+}
+
+#[tokio::test]
+async fn doctor_finds_filters_column_lists_and_generated_keys_that_do_not_fit() -> Result<()> {
+    let (server, client, _) = database(
+        "create table filtered (id int primary key, n int); create table listed (id int primary key, n int);
+        create table generated (n int, id int generated always as (n + 1) stored primary key);
+        create table people (id int primary key, secret text); create table staff (primary key (id)) inherits (people);
+        create publication pillion_tables for table generated, people; create publication inserts with (publish = 'insert')",
+    )
+    .await?;
+    assert_says(&config(&server, "generated"), Check::Tables, Verdict::Failed, "is not in the stream").await;
+    let masked = with(config(&server, "people"), &[("column.mask.with.3.chars", "public.people.secret")]);
+    assert_says(&masked, Check::Columns, Verdict::Failed, "public.staff inherits column secret").await;
+    let masked = with(masked, &[("table.exclude.list", "public.staff")]);
+    assert_says(&masked, Check::Columns, Verdict::Passed, "fit").await;
+    assert_says(&masked, Check::Publication, Verdict::Warning, "also lists generated, staff").await;
+    let misspelled = with(config(&server, "people"), &[("column.mask.with.3.chars", "public.people.secrte")]);
+    assert_says(&misspelled, Check::Columns, Verdict::Failed, "secrte").await;
+    let outbox = with(config(&server, "people"), &[("publication.name", "inserts")]);
+    assert_says(&outbox, Check::Publication, Verdict::Failed, "does not publish updates, deletes").await;
+    assert_says(&config(&server, r"pg_catalog\..*"), Check::Tables, Verdict::Failed, "selects no table").await;
+    if server_version(&client).await? >= 15 {
+        client.batch_execute("alter publication pillion_tables add table filtered where (n > 0), listed (n)").await?;
+        assert_says(&config(&server, "filtered"), Check::Tables, Verdict::Failed, "column n of the publication's row")
+            .await;
+        assert_says(&config(&server, "listed"), Check::Tables, Verdict::Failed, "lacks a column of its replica").await;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn new_tables_are_published_while_running_and_an_unsuitable_one_does_not_stop_the_others() -> Result<()> {
+    let (server, client, recorder) = database(
+        "create schema private; create table private.a (id int primary key); create table a (id int primary key);
+        create table skipped (id int)",
+    )
+    .await?;
+    let lists = [("schema.exclude.list", "private"), ("table.exclude.list", r".*\.skipped")];
+    let running = start(with(config(&server, ".*"), &lists), &recorder);
+    running.until_streaming().await;
+    // The insert makes the connector look at the catalogs before its next periodic check.
+    client
+        .batch_execute("create table keyless (id int); create table b (id int primary key); insert into a values (1)")
+        .await?;
+    until_true(&client, "select count(*) = 2 from pg_publication_rel").await?;
+    client.batch_execute("insert into b values (2); delete from keyless").await?;
+    assert_inserts(&recorder, &["public.a:1", "public.b:2"]).await;
+    assert_eq!(published(&client).await?, ["a", "b"]);
+    Ok(running.stop().await?)
+}
+
+#[tokio::test]
+async fn renamed_swapped_and_dropped_tables_keep_their_changes() -> Result<()> {
+    let (server, client, recorder) =
+        database("create table a (id int primary key); create table b (id int primary key); create schema other")
+            .await?;
+    let running = start(config(&server, "a,b"), &recorder);
+    running.until_streaming().await;
+    client
+        .batch_execute("insert into a values (1); alter table a set schema other; insert into other.a values (2)")
+        .await?;
+    assert_inserts(&recorder, &["public.a:1", "public.a:2"]).await;
+    client.batch_execute("create table a (id int primary key); alter publication pillion_tables add table a").await?;
+    client.batch_execute("alter table other.a add column n int; insert into other.a values (9)").await?;
+    client.batch_execute("insert into b values (3); drop table b; insert into a values (4)").await?;
+    assert_inserts(&recorder, &["public.a:1", "public.a:2", "public.b:3", "public.a:4"]).await;
+    running.stop().await?;
+
+    client
+        .batch_execute(
+            "drop table other.a; insert into a values (5); alter table a rename to c; insert into c values (6)",
+        )
+        .await?;
+    let (said, recorder) = (halt(config(&server, "a"), &recorder).await?, Recorder::that_has(recorder.progress()));
+    assert!(said.contains("renamed or moved"), "{said}");
+    let running = start(with(config(&server, "c"), &[("table.exclude.list", "other.a,public.b")]), &recorder);
+    assert_inserts(&recorder, &["public.c:5", "public.c:6"]).await;
+    Ok(running.stop().await?)
+}
+
+#[tokio::test]
+async fn a_publication_of_all_tables_is_taken_over_unchanged_and_a_dropped_partition_is_not_skipped() -> Result<()> {
+    let partitions = [1, 2, 3].map(|id| format!("create table orders_{id} partition of orders for values in ({id});"));
+    let (server, client, recorder) = database(&format!(
+        "create table orders (id int primary key) partition by list (id); {} create table other (n int);
+        create publication pillion_tables for all tables",
+        partitions.concat()
+    ))
+    .await?;
+    let definition = "select xmin::text || coalesce(obj_description(oid, 'pg_publication'), '') from pg_publication";
+    let before: String = client.query_one(definition, &[]).await?.get(0);
+    init(&config(&server, "orders")).await?;
+    client.batch_execute("insert into other values (0); insert into orders values (1), (2), (3)").await?;
+    client.batch_execute("alter table orders detach partition orders_2; drop table orders_3").await?;
+    let said = halt(config(&server, "orders"), &recorder).await?;
+    assert!(said.contains("public.orders_3") && said.contains("table.include.list"), "{said}");
+    client.batch_execute("delete from orders_2; insert into orders_2 values (9)").await?;
+    client
+        .batch_execute("create table orders_4 partition of orders for values in (4); insert into orders values (4)")
+        .await?;
+    let running = start(config(&server, r"public\.(orders|orders_3)"), &recorder);
+    assert_inserts(&recorder, &["public.orders:1", "public.orders:2", "public.orders:3", "public.orders:4"]).await;
+    assert_eq!(client.query_one(definition, &[]).await?.get::<_, String>(0), before);
+    Ok(running.stop().await?)
+}
+
+#[tokio::test]
+async fn auto_init_does_not_extend_another_programs_publication() -> Result<()> {
+    let (server, client, recorder) =
+        database("create table a (id int primary key); create table b (like a including all); create publication pillion_tables for table a").await?;
+    let said = halt(config(&server, "a,b"), &recorder).await?;
+    assert!(said.contains("public.b is not in publication"), "{said}");
+    assert_eq!(published(&client).await?, ["a"]);
+    init(&config(&server, "a,b")).await?;
+    assert_eq!(published(&client).await?, ["a", "b"]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_running_connector_stops_when_a_captured_table_can_no_longer_be_followed() -> Result<()> {
+    let (server, client, _) = database("select").await?;
+    for (change, expected) in [
+        ("alter publication pillion_tables drop table b", "public.b is not in publication"),
+        ("alter publication pillion_tables set (publish = 'insert, update')", "does not publish deletes"),
+        ("alter table b replica identity nothing", "REPLICA IDENTITY DEFAULT"),
+        ("alter table b rename column secret to plain", "plain"),
+    ] {
+        client
+            .batch_execute("create table a (id int primary key); create table b (id int primary key, secret text)")
+            .await?;
+        let config = with(config(&server, "a,b"), &[("column.mask.with.3.chars", "public.b.secret")]);
+        let running = start(config, &Recorder::default());
+        running.until_streaming().await;
+        client.batch_execute(&format!("{change}; insert into a values (1)")).await?;
+        let said = running.halted().await?;
+        assert!(said.contains(expected), "{said}");
+        until_true(&client, "select not active from pg_replication_slots").await?;
+        client.batch_execute("select pg_drop_replication_slot('pillion_tables')").await?;
+        client.batch_execute("drop publication pillion_tables; drop table a, b").await?;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_limited_role_is_told_what_it_lacks_and_streams_past_a_locked_table() -> Result<()> {
+    let (server, client, recorder) = database(
+        "create table a (id int primary key); create table locked (id int primary key, n int default 1);
+        create role relay login replication",
+    )
+    .await?;
+    let mut limited = config(&server, "a,locked");
+    limited.postgres = server.url().replace("postgres@", "relay@").parse()?;
+    let said = halt(limited.clone(), &recorder).await?;
+    assert!(said.contains("GRANT CREATE ON DATABASE") && said.contains("does not own"), "{said}");
+    let reading = with(limited.clone(), &[("snapshot.mode", "initial")]);
+    assert_says(&reading, Check::Tables, Verdict::Failed, r#"GRANT SELECT ON "public"."a" TO "relay""#).await;
+
+    let setup = Setup { role: Some("relay".to_owned()), ..Setup::default() };
+    for statement in outbox::inspect(&config(&server, "a,locked"), &setup).await?.statements {
+        client.batch_execute(&statement).await?;
+    }
+    assert_says(&reading, Check::Tables, Verdict::Passed, "public.a, public.locked published").await;
+    client.batch_execute("alter table a enable row level security").await?;
+    assert_says(&reading, Check::Tables, Verdict::Failed, "BYPASSRLS").await;
+
+    let locker = server.connect().await?;
+    locker.batch_execute("begin; lock table locked").await?;
+    assert_eq!(outbox::health(&limited).await?.tables.len(), 2);
+    let running = start(limited, &recorder);
+    client.batch_execute("insert into a values (1)").await?;
+    assert_inserts(&recorder, &["public.a:1"]).await;
+    Ok(running.stop().await?)
+}
+
+#[tokio::test]
+async fn the_outbox_commands_refuse_captured_tables() -> Result<()> {
+    let (server, client, _) = database("select").await?;
+    let (outbox, tables) = (crate::config(&server), config(&server, r"public\..*"));
+    crate::init(&outbox).await?;
+    init(&tables).await?;
+    crate::insert(&client, "outbox", 1).await?;
+    let options = PruneOptions { older_than: Default::default(), batch: 1, wait: Default::default(), dry_run: false };
+    for error in [
+        anyhow::Error::from(outbox::prune(&tables, &options).await.unwrap_err()),
+        outbox::audit(&tables, &AuditOptions::default(), &|_, _, _| {}).await.unwrap_err().into(),
+        outbox::plan(&tables, &RepublishFrom::Lsn(Default::default())).await.unwrap_err().into(),
+    ] {
+        assert!(format!("{error:#}").contains("capture=tables"), "{error:#}");
+    }
+    assert_eq!(outbox::captured_outboxes(&outbox, &tables).await?, outbox.tables);
+    let excluding = with(tables, &[("table.exclude.list", "public.outbox")]);
+    assert_eq!(outbox::captured_outboxes(&outbox, &excluding).await?, []);
+    Ok(())
+}
