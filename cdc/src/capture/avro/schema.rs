@@ -96,12 +96,8 @@ impl<'a> Translation<'a> {
             return Err(NameError::Field(name.clone()));
         }
         let mut members = vec![("name", quote(name)), ("type", self.translate(schema, namespace)?)];
-        let default = match schema.default {
-            // The converter widens a field's default, but not the `connect.default` annotation.
-            Some(Value::Float32(value)) if value.is_finite() => Some(json!(f64::from(value)).to_string()),
-            _ => default_of(schema),
-        };
-        members.extend(default.or_else(|| schema.is_optional.then(|| "null".to_owned())).map(|text| ("default", text)));
+        let default = default_of(schema).or_else(|| schema.is_optional.then(|| "null".to_owned()));
+        members.extend(default.map(|text| ("default", text)));
         Ok(object(&members))
     }
 }
