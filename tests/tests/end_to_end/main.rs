@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod audit;
+mod avro;
 mod broker_spans;
 mod captured_tables;
 mod clients;
@@ -28,6 +29,7 @@ mod managed_kafka;
 mod minimal_saga;
 mod outbox_examples;
 mod paused;
+mod read_model;
 mod saga;
 mod secured;
 mod several_connectors;

@@ -83,7 +83,10 @@ const ORDERS: &[Order] = &[
         folder: "cdc/src/connector/",
         modules: &["thread", "run", "stream", "start", "former_owner", "refusals", "relay", "waiting", "error", "row"],
     },
-    Order { folder: "cdc/src/source/", modules: &["scripted", "chunks", "snapshot", "polling", "replication", "stored"] },
+    Order {
+        folder: "cdc/src/source/",
+        modules: &["scripted", "chunks", "snapshot", "polling", "replication", "stored"],
+    },
     Order {
         folder: "cdc/src/postgres/",
         modules: &[
