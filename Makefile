@@ -8,7 +8,7 @@ with = tests/peers/with.sh $(1) --
 with-if-asked = $(if $(filter-out 0 no false,$(PEERS)),$(call with,$(1)))
 
 .DEFAULT_GOAL := help
-.PHONY: help demo build test test-needs test-portable lint lint-text soak format bench bench-cdc bench-capture bench-tracing backlog build-bench kubernetes simulate fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances mirror bench-features
+.PHONY: help demo build test test-needs test-portable lint lint-text soak format bench bench-cdc bench-capture bench-tracing backlog build-bench kubernetes simulate fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances schema-registry mirror bench-features
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:[^#]*## /\t/' | expand -t 18
@@ -165,6 +165,10 @@ differential: ## Send the same requests, with the same users and ACLs, to pillio
 rebalances: ## Run Java and librdkafka consumers of both group protocols through rebalances, migration and a killed broker
 	@test -n "$(PILLION)" || $(CARGO) build --package pillion
 	python3 tests/groups/run.py $(or $(PILLION),$(BUILD)/debug/pillion)
+
+schema-registry: ## Capture a table in Avro through Apicurio Registry, and read it with Confluent's Python client
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	tests/registry/run.sh $(or $(PILLION),$(BUILD)/debug/pillion)
 
 mirror: ## Move an outbox from Apache Kafka to pillion and back with MirrorMaker 2, and read it with Kafka Connect
 	@test -n "$(PILLION)" || $(CARGO) build --package pillion

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
 # Fetches and builds one peer unless it is cached, and prints its directory.
 #
-#   tests/peers/fetch.sh kafka|streams|connect|debezium|jaeger|collector
+#   tests/peers/fetch.sh kafka|streams|connect|debezium|registry|jaeger|collector
 #   tests/peers/fetch.sh --cache          prints the cache directory: PEERS_CACHE, or ~/.cache/pillion/peers
 #
 # The folder of the same name pins the versions. A cache entry is named after that folder's checksum, so a changed
 # version is fetched again. Nothing is written to the source tree.
 set -euo pipefail
 here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-name=${1:?usage: fetch.sh kafka|streams|connect|debezium|jaeger|collector}
+name=${1:?usage: fetch.sh kafka|streams|connect|debezium|registry|jaeger|collector}
 
 cache=${PEERS_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/pillion/peers}
 mkdir -p "$cache"
@@ -16,10 +16,10 @@ cache=$(cd "$cache" && pwd)
 
 case $name in
   --cache) echo "$cache"; exit ;;
-  kafka | streams | connect) needs=(mvn) ;;
+  kafka | streams | connect | registry) needs=(mvn) ;;
   debezium) needs=(mvn javac) ;;
   jaeger | collector) needs=(go) ;;
-  *) echo "unknown peer '$name'. Choose kafka, streams, connect, debezium, jaeger or collector." >&2; exit 2 ;;
+  *) echo "unknown peer '$name'. Choose kafka, streams, connect, debezium, registry, jaeger or collector." >&2; exit 2 ;;
 esac
 
 entry=$cache/$name-$(cat "$here/$name"/* | cksum | cut -d' ' -f1)
@@ -40,6 +40,7 @@ cd "$work"
   # With -mod=mod, Go derives the indirect requirements and go.sum from the pinned ones.
   case $name in
     debezium) javac --release 17 -cp 'libs/*' -d classes ./*.java ;;
+    registry) tar -xzf libs/*.tar.gz && rm -r libs ;;
     jaeger) CGO_ENABLED=0 go build -mod=mod -ldflags '-s -w' -o jaeger github.com/jaegertracing/jaeger/cmd/jaeger ;;
     collector) CGO_ENABLED=0 go build -mod=mod -ldflags '-s -w' -o collector . ;;
   esac
