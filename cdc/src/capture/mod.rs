@@ -24,6 +24,9 @@ mod template;
 mod transaction;
 pub(crate) mod value;
 
+#[cfg(test)]
+mod tests;
+
 pub(crate) use change::{Change, Rows};
 pub(crate) use context::CONTEXT_PREFIX;
 pub(crate) use error::{ChangeError, LayoutError};

@@ -14,7 +14,7 @@ use self::found::{Found, LETTERS_MAX, Place, held_bytes_max, locate, read, scan}
 use super::cluster::ClusterFlags;
 use super::consume::{record_document, write_pretty};
 use super::process::{self, Kind};
-use super::text::{Table, instant, write_json};
+use super::text::{Table, escaped, instant, write_json};
 
 /// Where the connector sends rows to unless told otherwise.
 const DEFAULT_TOPIC: &str = "outbox.dead-letter";
@@ -30,7 +30,9 @@ Examples:
   pillion dead-letter show 0:17                       partition 0, offset 17
   pillion dead-letter replay 0:17 --postgres URL --bootstrap H:9092 --column 'payload={\"total\": 100}'
 
-With on.error=dead-letter, the connector writes such rows to the dead-letter topic.")]
+With on.error=dead-letter, the connector writes such rows to the dead-letter topic.
+With capture=tables that is <topic.prefix>.dead-letter. Such a change cannot be replayed, because it
+could overwrite a newer one: fix the cause, then run `pillion cdc snapshot TABLE --from KEY --to KEY`.")]
 pub(super) struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -102,7 +104,8 @@ impl List {
     async fn execute(self) -> Result<()> {
         let client = self.cluster.connect().await?;
         let (mut page, mut bytes, bytes_max) = (Vec::new(), 0, held_bytes_max());
-        if client.admin().list_topics().await?.iter().any(|known| known.name == self.topic) {
+        let topics = client.admin().list_topics().await?;
+        if topics.iter().any(|known| known.name == self.topic) {
             scan(&client, &self.topic, &[], |one| {
                 let letter = one.letter();
                 if !self.is_wanted(letter.as_ref()) {
@@ -118,6 +121,12 @@ impl List {
                 Ok(())
             })
             .await?;
+        }
+        // A table connector's dead letters are in a topic of their own, and an empty list would hide them.
+        let mut others = topics.iter().filter(|known| known.name != self.topic && known.name.ends_with(".dead-letter"));
+        if let Some(other) = others.next().filter(|_| self.topic == DEFAULT_TOPIC && !self.json) {
+            let hint = format!("there is another dead-letter topic. List it with --topic {}", escaped(&other.name));
+            let _ = writeln!(std::io::stderr(), "note: {hint}");
         }
         client.shutdown().await;
         self.print(page)
