@@ -44,7 +44,7 @@ use std::ffi::OsString;
 use anyhow::Result;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-/// A single-node Kafka-compatible broker with a transactional outbox connector for PostgreSQL.
+/// A single-node Kafka-compatible broker with a PostgreSQL connector for transactional outboxes and table changes.
 #[derive(Debug, Parser)]
 #[command(
     name = "pillion",
@@ -59,6 +59,7 @@ Getting started:
   pillion doctor --postgres URL                check the setup and show how to fix problems
   pillion run --postgres URL                   publish the outbox to a broker on 127.0.0.1:9092
   pillion consume outbox.event.order --read-committed --wait
+  pillion run --postgres URL --capture tables --table public.customers --auto-init
 
 Settings:    flags override PILLION_* variables, which override --config FILE
 Logs:        on standard error; PILLION_LOG=error|warn|info|debug, PILLION_LOG_FORMAT=human|json

@@ -311,7 +311,10 @@ impl Connectors {
             status: config.status.clone(),
             config: Arc::new(config.clone()),
         });
-        let route = format!("{}, slot {}, to {brokers}", config.postgres, config.slot);
+        let mut route = format!("{}, slot {}, to {brokers}", config.postgres, config.slot);
+        if config.capture.is_enabled() {
+            route.push_str(&format!(", topics {}.*", config.capture.topic_prefix()));
+        }
         let task = self.tasks.spawn(Connector::run_on_thread(config, self.stop.clone()).instrument(span));
         self.labels.insert(task.id(), ConnectorLabel { name, route, uses_own_broker: broker.is_some() });
     }

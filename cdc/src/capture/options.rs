@@ -187,11 +187,6 @@ impl CaptureOptions {
         &self.topics.prefix
     }
 
-    /// Whether tables are snapshotted without a request, which `snapshot.mode=no_data` turns off.
-    pub fn takes_snapshots(&self) -> bool {
-        self.snapshot.reads_tables()
-    }
-
     /// An option's name as it may be shown: the salt in the name of a hash mask is replaced by `***`.
     pub fn redacted_key(name: &str) -> Cow<'_, str> {
         masks::redacted(name)

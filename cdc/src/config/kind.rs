@@ -84,7 +84,7 @@ impl ConnectorConfig {
             let reason = "polling cannot see updates and deletes, so capture=tables needs source.mode=replication";
             problems.push(problem("source.mode", "polling", reason));
         }
-        if self.delivery == Delivery::AtLeastOnce && self.capture.takes_snapshots() {
+        if self.delivery == Delivery::AtLeastOnce && self.capture.snapshot.reads_tables() {
             let reason = "snapshots need the progress record, which only delivery=exactly-once writes; use that, or \
                           set snapshot.mode=no_data";
             problems.push(problem("delivery", "at-least-once", reason));

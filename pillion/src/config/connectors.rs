@@ -110,17 +110,9 @@ fn typed(url: PostgresUrl, settings: &Settings) -> (ConnectorConfig, Vec<(&'stat
         }
     }
     // Debezium's `initial` means "unless there is an offset", and these two settings continue from its offset.
-    let is_initial = |key| {
-        settings.get(key).is_some_and(|mode| matches!(mode.origin, Origin::Debezium { .. }) && mode.value == "initial")
-    };
-    if config.slot_start_lsn.is_some() || config.adopt_slot {
-        if is_initial(keys::SNAPSHOT) {
-            config.source_options.snapshot = SnapshotMode::Never;
-        }
-        if is_initial(keys::SNAPSHOT_MODE) {
-            let refused = config.set(keys::SNAPSHOT_MODE, "no_data").err();
-            problems.extend(refused.map(|error| (keys::SNAPSHOT_MODE, error.to_string())));
-        }
+    let is_debezium = settings.get(keys::SNAPSHOT).is_some_and(|mode| matches!(mode.origin, Origin::Debezium { .. }));
+    if is_debezium && (config.slot_start_lsn.is_some() || config.adopt_slot) {
+        config.source_options.snapshot = SnapshotMode::Never;
     }
     (config, problems)
 }

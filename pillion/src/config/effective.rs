@@ -79,9 +79,6 @@ fn shown(key: &str, setting: Option<&Setting>, connector: Option<&ConnectorConfi
         (keys::SLOT_NAME, Some(connector)) => return Some(connector.slot.clone()),
         (keys::PUBLICATION_NAME, Some(connector)) => return Some(masked(&connector.publication)),
         (keys::DEAD_LETTER_TOPIC, Some(connector)) => return Some(connector.dead_letter_topic.clone()),
-        (keys::SNAPSHOT_MODE, Some(connector)) if !connector.capture.takes_snapshots() => {
-            return Some("no_data".to_owned());
-        }
         (keys::MESSAGE_PREFIX, Some(connector)) => return Some(masked(&connector.message_prefix)),
         (keys::SNAPSHOT, Some(connector)) if connector.source_options.snapshot == SnapshotMode::Never => {
             return Some("never".to_owned());

@@ -30,6 +30,10 @@ pub(crate) fn normalized(key: &str, value: String) -> Result<String, &'static st
             Err("the quotes would become part of the path; remove them")
         }
         _ if is_path => expanded(value, std::env::var_os("HOME").filter(|home| !home.is_empty()).map(PathBuf::from)),
+        // Such a pattern matches nothing, so what it should exclude would be published.
+        _ if key.ends_with(".exclude.list") && value.trim_start().starts_with(['"', '\'']) => {
+            Err("the quotes would become part of the pattern; remove them")
+        }
         BOOTSTRAP_SERVERS | LISTENERS | ADVERTISED_LISTENERS | ConsoleConfig::LISTEN if value.contains('@') => {
             Err(CREDENTIALS_IN_ADDRESS)
         }

@@ -308,7 +308,6 @@ async fn a_file_without_the_router_captures_tables() {
         ("slot.name", "debezium"),
         ("publication.name", "dbz_publication"),
         ("topic.prefix", "shop"),
-        ("snapshot.mode", "initial"),
     ];
     let server = as_server(&tables_file("max.batch.size=9")) + "debezium.format.schemas.enable=false";
     let server = read("application.properties", server).await;
@@ -322,7 +321,7 @@ async fn a_file_without_the_router_captures_tables() {
             &[("table.include.list", ".*"), ("schema.include.list", "a")],
         ),
         (
-            "slot.start.lsn=0/1 heartbeat.interval.ms=9".to_owned(),
+            "snapshot.mode=SCHEMA_ONLY heartbeat.interval.ms=9".to_owned(),
             &[("snapshot.mode", "no_data"), ("heartbeat.interval.ms", "9")],
         ),
         (format!("{JSON_VALUES} value.converter.schemas.enable=false"), &[("value.schemas.enable", "false")]),
@@ -351,6 +350,7 @@ async fn a_key_that_would_change_a_tables_records_is_refused_by_name() {
     for (context, line) in [
         ("", "topic.prefix="),
         ("", "snapshot.mode=always"),
+        ("", "column.exclude.list='public.events.email'"),
         ("", "column.propagate.source.type=.*"),
         ("", "topic.naming.strategy=com.example.Names"),
         ("", "key.converter=org.apache.kafka.connect.storage.StringConverter"),

@@ -68,7 +68,6 @@ pub(super) fn translate(translation: &mut Translation) {
         };
     }
     translation.set_default(CAPTURE, "tables");
-    translation.set_default(SNAPSHOT_MODE, "initial");
     transforms(translation);
     formats::translate(translation);
 }

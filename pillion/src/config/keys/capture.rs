@@ -74,7 +74,7 @@ pub(super) const KEYS: &[Key] = &[
     text("binary.handling.mode", "bytes, base64, base64-url-safe or hex", "bytes", "the form of bytea values"),
     text("hstore.handling.mode", "json or map", "json", "the form of hstore values"),
     with(key("money.fraction.digits", "int", "0 to 10", "the scale of money values"), "2"),
-    text("decimal.format", "base64 or numeric", "base64", "the JSON form of a precise decimal, as in Kafka's JsonConverter"),
+    text("decimal.format", "base64 or numeric", "base64", "the JSON form of a precise decimal in a value, as in Kafka's JsonConverter"),
     text("key.format", "json or avro", "json", "the format of record keys"),
     text("value.format", "json or avro", "json", "the format of record values"),
     key("key.schemas.enable", "boolean", SWITCH, "the value of schemas.enable for keys only"),
