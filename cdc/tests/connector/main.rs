@@ -29,6 +29,7 @@ mod republish;
 mod routing;
 mod setup;
 mod snapshot;
+mod table_snapshots;
 mod table_swapped;
 mod tables;
 mod tls;

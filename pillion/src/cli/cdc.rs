@@ -1,5 +1,7 @@
 //! `pillion cdc`: the outbox connector alone.
 
+mod snapshot;
+
 use anyhow::Result;
 use clap::{Args, Subcommand};
 
@@ -42,6 +44,7 @@ pub(super) struct Arguments {
 #[derive(Debug, Subcommand)]
 enum Command {
     Init(Init),
+    Snapshot(snapshot::Snapshot),
 }
 
 impl Arguments {
@@ -49,6 +52,7 @@ impl Arguments {
         if let Some(command) = self.command {
             return match command {
                 Command::Init(init) => init.execute(),
+                Command::Snapshot(snapshot) => snapshot.execute(),
             };
         }
         let read = move || {

@@ -143,7 +143,7 @@ impl ConnectorsFlags {
         Self::only(self.outboxes()?)
     }
 
-    fn only(mut chosen: Vec<Chosen>) -> Result<Chosen> {
+    pub(super) fn only(mut chosen: Vec<Chosen>) -> Result<Chosen> {
         match chosen.pop() {
             Some(one) if chosen.is_empty() => Ok(one),
             last => {
@@ -160,7 +160,7 @@ pub(super) fn print_warnings(layers: &Layers) -> Result<()> {
     Ok(layers.warnings().iter().try_for_each(|warning| writeln!(stderr, "warning: {warning}"))?)
 }
 
-fn listed(configuration: Configuration, plain: String) -> Vec<Chosen> {
+pub(super) fn listed(configuration: Configuration, plain: String) -> Vec<Chosen> {
     let plain = configuration.connector.map(|config| Chosen { name: plain, config });
     let named = configuration.named_connectors.into_iter();
     plain.into_iter().chain(named.map(|named| Chosen { name: named.name, config: named.config })).collect()

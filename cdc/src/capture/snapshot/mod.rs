@@ -14,7 +14,7 @@
 //! 3. A row that keeps its key is in the range of exactly one chunk. The server compares the keys, and the scan starts
 //!    over if their order may have changed.
 //! 4. A row that gets its key during the scan is published by that change. If the change lacks TOASTed values, the key
-//!    is stored and read separately. If too many keys wait for that, the scan is repeated.
+//!    is stored, and read separately once the change is visible. If too many keys wait, the scan is repeated.
 //! 5. The [`State`] is committed with the records and the position that it describes. After a crash only unpublished
 //!    chunks are lost, and their watermarks are ignored.
 
@@ -36,8 +36,8 @@ use crate::postgres::pgoutput::{Cell, Change, Column};
 use options::Mode;
 pub(crate) use options::SnapshotOptions;
 pub(crate) use request::{REQUEST_PREFIX, Request};
-use state::{Job, Position, Scan};
 pub(crate) use state::{Key, KeyOrder, State};
+use state::{Position, Scan};
 use window::Window;
 pub(crate) use window::{Visibility, column_indexes, row_bytes, stored_key};
 
@@ -108,12 +108,6 @@ pub(crate) enum Failure {
 pub(crate) struct Chunk {
     pub(crate) table: Arc<CapturedTable>,
     pub(crate) rows: Vec<Vec<Cell>>,
-    /// The indexes of the columns of a unique key.
-    pub(crate) key: Vec<usize>,
-    pub(crate) is_requested: bool,
-    /// Whether it is the first or the last chunk of its table's scan.
-    pub(crate) is_first: bool,
-    pub(crate) is_last: bool,
     /// Whether it is too large to read another while it is published.
     pub(crate) is_large: bool,
 }
@@ -390,13 +384,15 @@ impl Snapshotter {
         active.held.front().filter(|(step, _)| step.id == id)?;
         let (Step { table, is_reread, .. }, mut read) = active.held.pop_front()?;
         let key = column_indexes(&table.columns, read.order.columns.iter());
-        let Some(key) = key.filter(|key| active.window.apply(&table.columns, key, &mut read.rows).is_some()) else {
+        let moved =
+            self.state.job(active.oid).and_then(|job| job.position.as_ref()?.moved.front()).filter(|_| is_reread);
+        if key.and_then(|key| active.window.apply(&table.columns, &key, &mut read.rows, moved)).is_none() {
             (active.reading, active.held, active.wait) = (None, VecDeque::new(), Wait::Delay);
             return None;
-        };
+        }
         let oid = active.oid;
-        let Job { scans, position } = self.state.job_mut(oid);
-        let (is_first, is_requested) = (position.is_none(), scans.front().is_some_and(|scan| scan.is_requested));
+        let position = &mut self.state.job_mut(oid).position;
+        let is_first = position.is_none();
         let position = position.get_or_insert_with(Position::default);
         if is_reread {
             position.moved.pop_front();
@@ -412,13 +408,10 @@ impl Snapshotter {
         }
         position.rows += read.rows.len() as u64;
         let (rows, is_over) = (position.rows, position.cursor.is_none() && position.moved.is_empty());
-        let is_last = is_over && !position.must_repeat;
+        let is_complete = is_over && !position.must_repeat;
         self.retries.remove(&oid);
-        self.notify(
-            oid,
-            Notice::Published { rows, rows_estimated: read.rows_estimated, is_first, is_complete: is_last },
-        );
-        if is_last {
+        self.notify(oid, Notice::Published { rows, rows_estimated: read.rows_estimated, is_first, is_complete });
+        if is_complete {
             self.active = None;
             self.state.finish_scan(oid);
             self.announce(oid);
@@ -427,6 +420,6 @@ impl Snapshotter {
             self.notify(oid, Notice::Restarted("too many rows with TOASTed values changed their keys"));
         }
         let is_large = read.bytes >= CHUNK_BYTES_MAX;
-        Some(Chunk { table, rows: read.rows, key, is_requested, is_first, is_last, is_large })
+        Some(Chunk { table, rows: read.rows, is_large })
     }
 }

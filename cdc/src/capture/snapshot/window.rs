@@ -93,8 +93,15 @@ impl Window {
     }
 
     /// Updates the rows that were changed, and removes those that were deleted or got another key. Returns `None` if
-    /// that is not possible, and the rows must then be discarded.
-    pub(super) fn apply(&self, columns: &[Column], key: &[usize], rows: &mut Vec<Vec<Cell>>) -> Option<()> {
+    /// that is not possible, or if the chunk was read for the row `moved` and does not see its move yet. The rows must
+    /// then be discarded.
+    pub(super) fn apply(
+        &self,
+        columns: &[Column],
+        key: &[usize],
+        rows: &mut Vec<Vec<Cell>>,
+        moved: Option<&Key>,
+    ) -> Option<()> {
         if !self.dropped.is_empty() || self.entries.is_empty() {
             return self.dropped.is_empty().then_some(());
         }
@@ -114,6 +121,7 @@ impl Window {
                             new.get(*source).filter(|new| **new != Cell::Unchanged).inspect(|new| cell.clone_from(new));
                         }
                     }
+                    (_, (_, Some(new_key))) if moved.is_some_and(|moved| new_key.iter().eq(moved)) => return None,
                     (_, (old_key, new_key)) => {
                         let removed = old_key.iter().chain(&new_key).filter_map(|key| by_key.remove(key));
                         removed.for_each(|index| rows[index].clear());

@@ -41,7 +41,8 @@ pub(super) fn begin(table: &CapturedTable, index: &UniqueIndex) -> String {
              where relkind = 'r' and (oid = c.oid or oid in (select relid from pg_partition_tree(c.oid))))
         from pg_class c where c.oid = {name}::regclass;
         select a.attname, concat_ws(':', a.attnum, t.oid, k.collation_id), format_type(t.oid, -1),
-            ' collate ' || nullif(k.collation_id, 0)::regcollation,
+            concat('::' || format_type(nullif(t.oid, a.atttypid), -1),
+                ' collate ' || nullif(k.collation_id, a.attcollation)::regcollation),
             case when t.typtype = 'b' and not pg_type_is_visible(t.oid) then t.typnamespace::regnamespace end
         from pg_index i join pg_class x on x.oid = i.indexrelid
         cross join unnest(i.indkey::int2[], i.indcollation::oid[]) with ordinality k (attnum, collation_id, position)
@@ -65,8 +66,8 @@ pub(super) struct KeyColumn {
     pub(super) signature: String,
     /// A domain's base type: some have no operators of their own, and a bound need not satisfy the constraints.
     pub(super) type_name: String,
-    /// The index's `COLLATE` clause, or empty.
-    pub(super) collation: String,
+    /// The cast to that type and the index's `COLLATE` clause, where needed: a needless cast can hide the index's order.
+    pub(super) conversion: String,
     /// The schema of an extension's type, if it is not on the search path; otherwise empty.
     pub(super) schema: String,
 }
@@ -93,8 +94,7 @@ pub(super) fn check_bounds(read: &Read, key: &[KeyColumn]) -> String {
 /// Selects the published columns of the first or the last `limit` rows in the read's range.
 pub(super) fn select(read: &Read, key: &[KeyColumn], direction: &str, limit: usize) -> String {
     let table = &read.table;
-    let sorted = |c: &KeyColumn| format!("{}::{}{}", identifier(&c.name), c.type_name, c.collation);
-    let qualified = |column: &KeyColumn| format!("t.{}", sorted(column));
+    let qualified = |column: &KeyColumn| format!("t.{}{}", identifier(&column.name), column.conversion);
     let conditions = bounds(read).map(|(operator, values)| {
         format!(" and ({}) {operator} ({})", list(key.iter().take(values.len()).map(qualified)), typed(values, key))
     });

@@ -176,8 +176,8 @@ async fn begin(connection: &mut RowReader, table: &CapturedTable) -> Result<Desc
     let rows = connection.rows(&query::begin(table, index)).await?;
     let (row, columns) = rows.split_first().ok_or(Failure::TableChanged)?;
     let column = |row: &Vec<Cell>| {
-        let [name, signature, type_name, collation, schema] = std::array::from_fn(|index| text(row, index));
-        KeyColumn { name, signature, type_name, collation, schema }
+        let [name, signature, type_name, conversion, schema] = std::array::from_fn(|index| text(row, index));
+        KeyColumn { name, signature, type_name, conversion, schema }
     };
     let key: Vec<KeyColumn> = columns.iter().map(column).collect();
     let [snapshot, is_standby, hides_rows, is_current, rows_estimated] = std::array::from_fn(|index| text(row, index));

@@ -1,0 +1,90 @@
+//! `pillion cdc snapshot`: asks a table connector to publish a table's rows again.
+
+use std::io::Write;
+
+use anyhow::{Result, bail};
+use clap::Args;
+use pillion_cdc::{ConnectorConfig, SnapshotRequest, TableName, request_snapshot};
+use serde_json::json;
+
+use crate::cli::connectors::{ConnectorsFlags, listed, print_warnings};
+use crate::cli::flags::{ConfigurationFlags, SourceFlags};
+use crate::cli::process::{self, Kind};
+use crate::config::{self, Configuration, Parts};
+
+/// Publish the current rows of a captured table again, or stop its snapshot
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  pillion cdc snapshot public.customers --postgres URL
+  pillion cdc snapshot orders --from 1000 --to 1999 --config pillion.toml
+  pillion cdc snapshot order_lines --from 42 --to 42 --postgres URL     all lines of order 42
+  pillion cdc snapshot public.customers --stop --postgres URL
+
+The request is written to the WAL, and the connector starts on it when it gets there. Changes are
+still published during the snapshot. `pillion status` and the connector's log show its progress.
+
+The key is the index of the table's replica identity, which is normally its primary key. For a key
+of several columns, repeat --from or --to for each column in order; later columns can be left out.")]
+pub(super) struct Snapshot {
+    /// The captured table
+    #[arg(value_name = "[SCHEMA.]TABLE")]
+    table: TableName,
+    /// First key to publish
+    #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
+    from: Vec<String>,
+    /// Last key to publish
+    #[arg(long, value_name = "KEY", allow_negative_numbers = true)]
+    to: Vec<String>,
+    /// Cancel the table's running and waiting snapshots
+    #[arg(long, conflicts_with_all = ["from", "to"])]
+    stop: bool,
+    /// Print the request as a JSON object
+    #[arg(short = 'J', long)]
+    json: bool,
+    #[command(flatten)]
+    source: SourceFlags,
+    #[command(flatten)]
+    configuration: ConfigurationFlags,
+}
+
+impl Snapshot {
+    pub(super) fn execute(self) -> Result<()> {
+        let config = self.connector()?;
+        let Snapshot { table, from, to, stop, json, .. } = self;
+        let slot = &config.slot;
+        let report = match (json, stop) {
+            (true, _) => {
+                json!({ "table": table.to_string(), "slot": slot, "from": from, "to": to, "stop": stop }).to_string()
+            }
+            (false, true) => format!("asked the connector of slot {slot} to stop the snapshot of {table}"),
+            (false, false) => format!("asked the connector of slot {slot} for a snapshot of {table}"),
+        };
+        let request = if stop { SnapshotRequest::Stop } else { SnapshotRequest::Start { from, to } };
+        process::run(Kind::Tool, async {
+            request_snapshot(&config, &table, &request).await?;
+            Ok(writeln!(std::io::stdout(), "{report}")?)
+        })
+    }
+
+    /// The configuration's table connector. Without a file, `--postgres` is enough to address the default one.
+    fn connector(&self) -> Result<ConnectorConfig> {
+        let parts = Parts { broker: false, connector: true };
+        let layers = self.configuration.layers(parts, |layers| {
+            self.source.add_to(layers);
+            if self.configuration.config.is_none() {
+                layers.add_default(config::CAPTURE, "tables");
+                layers.add_default(config::TABLE_INCLUDE_LIST, &self.table.to_string());
+            }
+        });
+        print_warnings(&layers)?;
+        let mut chosen = listed(Configuration::read(layers, parts)?, "default".to_owned());
+        chosen.retain(|one| one.config.capture.is_enabled());
+        if chosen.is_empty() {
+            bail!(
+                "the configuration has no connector with capture=tables. To publish an outbox's rows again, run `pillion outbox republish`"
+            );
+        }
+        Ok(ConnectorsFlags::only(chosen)?.config)
+    }
+}
