@@ -151,14 +151,6 @@ impl TableDetails {
         self.columns.iter().find(|column| column.name == name)
     }
 
-    /// The columns that the old row of an update or delete contains; `None` without a usable replica identity.
-    pub(crate) fn identity_columns(&self) -> Option<Vec<String>> {
-        match self.identity {
-            Identity::Full => Some(self.columns.iter().map(|column| column.name.clone()).collect()),
-            _ => self.identity_index().map(|index| index.columns.clone()),
-        }
-    }
-
     /// The index that is the replica identity, if there is a usable one.
     pub(crate) fn identity_index(&self) -> Option<&UniqueIndex> {
         self.unique_indexes.iter().find(|index| index.is_identity)

@@ -22,6 +22,7 @@ const VERSION: &str = "select coalesce(sum(hashtextextended(version, 0)), 0)::te
         union all select indexrelid || 'i' || xmin from pg_index where indrelid = any($2::oid[]) and indisunique
         union all select attrelid || 'a' || xmin from pg_attribute where attrelid = any($1::oid[]) and attnum > 0
         union all select oid || 'd' || xmin from pg_attrdef where adrelid = any($1::oid[])
+        union all select oid || 'e' || xmin from pg_enum
         union all select oid || 'p' || xmin from pg_publication where pubname = $3
         union all select objid || 'r' from pg_depend where refclassid = 'pg_publication'::regclass
     ) rows (version)";

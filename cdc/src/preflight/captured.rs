@@ -5,7 +5,7 @@ use crate::capture::default_key;
 use crate::catalog::{OutboxTable, TableSet, TableTracker, attached};
 use crate::config::ConnectorConfig;
 use crate::postgres::quoting::{array, identifier, literal};
-use crate::postgres::{Client, ControlError, TableName};
+use crate::postgres::{Client, ControlError};
 
 /// A failed check.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -203,7 +203,7 @@ pub(crate) async fn warnings(
     let recent: Vec<u32> = rows.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?;
     let mut warnings = Vec::new();
     for table in &tables.catalog.tables {
-        let (name, details): (&TableName, _) = (tables.name(table), tables.details(table.root()));
+        let (name, details) = (tables.name(table), tables.details(table.root()));
         let partitions = table.members[1..].iter().filter(|member| recent.contains(&member.oid));
         warnings.extend(partitions.map(|partition| attached(&partition.name, name)));
         if let Some(filter) = table.members.iter().find_map(|member| member.published.as_ref()?.filter.as_ref()) {

@@ -6,6 +6,7 @@ use pillion_trace_context::causes;
 use super::{Finding, Found, Verdict, broker};
 use crate::catalog::TableSet;
 use crate::config::ConnectorConfig;
+use crate::postgres::quoting::array;
 use crate::postgres::{Client, Control, ControlError};
 use crate::preflight::{Check, captured};
 use crate::registry::Registry;
@@ -56,7 +57,7 @@ async fn unselected(
 ) -> Result<Option<String>, ControlError> {
     let query = "select r.prrelid::regclass::text from pg_publication_rel r join pg_publication p on p.oid = r.prpubid
         where p.pubname = $1 and r.prrelid <> all($2::oid[]) order by 1";
-    let own = crate::postgres::quoting::array(tables.catalog.members().map(|member| member.oid));
+    let own = array(tables.catalog.members().map(|member| member.oid));
     let rows = client.query(query, &[&config.publication, &own]).await?;
     let names: Vec<String> = rows.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?;
     Ok((!names.is_empty()).then(|| {

@@ -5,7 +5,7 @@ use pillion_trace_context::causes;
 use super::{Finding, Verdict};
 use crate::admin::holder::reader;
 use crate::config::{ConnectorConfig, SnapshotMode, SourceMode};
-use crate::connector::start::{choices, start_lsn, start_position};
+use crate::connector::start::{choices, same_capture, start_lsn, start_position};
 use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::server::connect;
 use crate::postgres::{Control, ControlError, Lsn, ServerIdentity, SlotPosition, ask};
@@ -52,8 +52,11 @@ async fn rehearse(config: &ConnectorConfig) -> Result<(), ReplicationError> {
             && (slot.is_new || has_creation_note(&control, config, slot).await.map_err(of_control)?);
     }
     let other_system = other_system.as_deref().filter(|_| !is_polled);
-    let progress = start_position(config, &server, &name, stored.as_ref(), other_system)
-        .map_err(|error| ReplicationError::Halted(error.to_string()))?;
+    same_capture(config, stored.as_ref()).map_err(|error| ReplicationError::Halted(error.to_string()))?;
+    let progress = start_position(config, &server, &name, stored.as_ref(), other_system).map_err(|error| {
+        let for_tables = error.for_tables().filter(|_| config.capture.is_enabled());
+        ReplicationError::Halted(for_tables.unwrap_or_else(|| error.to_string()))
+    })?;
     if let Some(position) = config.slot_start_lsn.filter(|_| progress.commit_lsn == Lsn::ZERO) {
         start_lsn(position, &server).map_err(|error| ReplicationError::Halted(error.to_string()))?;
     }

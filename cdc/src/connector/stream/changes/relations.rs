@@ -141,9 +141,16 @@ impl<'a> Relations<'a> {
     }
 
     /// Takes the current list of captured tables. PostgreSQL does not describe a table again when only one of its
-    /// types changes, as by a new enum label, so such a table is looked up again.
+    /// types changes, as by a new enum label, so such a table is looked up again. The same holds for a partition whose
+    /// table is renamed into or within the list.
     pub(super) fn refresh(&mut self, tables: &CapturedTables) {
         let before = std::mem::replace(&mut self.tables, Arc::clone(tables));
+        let identity = |table: &CapturedTable| (table.details.oid, table.name.clone());
+        if !before.iter().map(identity).eq(tables.iter().map(identity)) {
+            for entry in self.by_id.values_mut() {
+                entry.state.take_if(|state| !matches!(state, Resolved::Captured(target) if !target.is_partition));
+            }
+        }
         let types: BTreeMap<u32, _> = before.iter().map(|table| (table.details.oid, &table.details.types)).collect();
         for details in tables.iter().map(|table| &table.details) {
             if types.get(&details.oid).is_some_and(|types| **types != details.types) {
