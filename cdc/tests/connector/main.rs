@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod captured_tables;
+mod changes;
 mod channel_binding;
 mod column_types;
 mod connection_settings;

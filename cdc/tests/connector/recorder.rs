@@ -19,6 +19,18 @@ pub(crate) struct Recorder {
     accepting: Arc<watch::Sender<bool>>,
     /// Without transactions: what was sent is recorded at once.
     is_idempotent: bool,
+    rules: Rules,
+}
+
+/// The settings of the cluster and of all its topics.
+#[derive(Clone, Default)]
+pub(crate) struct Rules {
+    /// A record whose value contains this text is refused without warning, and so is its transaction.
+    pub(crate) refused_text: Option<&'static str>,
+    pub(crate) is_compacted: bool,
+    pub(crate) partitions: Option<usize>,
+    /// The cluster is so slow that transactions are split at this size.
+    pub(crate) commit_bytes_max: Option<usize>,
 }
 
 /// A connection to it: what was sent is recorded when it is committed.
@@ -26,12 +38,19 @@ pub(crate) struct RecorderConnection {
     recorder: Recorder,
     open: Vec<OutboxEvent>,
     progress: Option<Progress>,
+    has_refused: bool,
 }
 
 impl Default for Recorder {
     fn default() -> Recorder {
         let accepting = Arc::new(watch::Sender::new(true));
-        Recorder { events: Arc::default(), committed: Arc::default(), accepting, is_idempotent: false }
+        Recorder {
+            events: Arc::default(),
+            committed: Arc::default(),
+            accepting,
+            is_idempotent: false,
+            rules: Rules::default(),
+        }
     }
 }
 
@@ -39,6 +58,10 @@ impl Recorder {
     /// One that stores each record by itself, as with `delivery=at-least-once`.
     pub(crate) fn idempotent() -> Recorder {
         Recorder { is_idempotent: true, ..Recorder::default() }
+    }
+
+    pub(crate) fn with(rules: Rules) -> Recorder {
+        Recorder { rules, ..Recorder::default() }
     }
 
     /// Everything so far, in order.
@@ -82,7 +105,7 @@ impl Cluster for Recorder {
 
     async fn connect(&self, _source: &SourceName) -> Result<RecorderConnection, PublishError> {
         let progress = self.committed.lock().expect("no test panics in here").clone();
-        Ok(RecorderConnection { recorder: self.clone(), open: Vec::new(), progress })
+        Ok(RecorderConnection { recorder: self.clone(), open: Vec::new(), progress, has_refused: false })
     }
 }
 
@@ -98,7 +121,26 @@ impl Publisher for RecorderConnection {
         Ok(())
     }
 
-    async fn send(&mut self, event: OutboxEvent, _asked: Asked) -> Result<Option<Self::Acknowledgement>, PublishError> {
+    fn commit_bytes_max(&mut self) -> Option<usize> {
+        self.recorder.rules.commit_bytes_max
+    }
+
+    async fn partition_count(&mut self, _topic: &str) -> Result<usize, PublishError> {
+        Ok(self.recorder.rules.partitions.unwrap_or(1))
+    }
+
+    async fn foreseen_refusal(&mut self, event: &OutboxEvent) -> Option<String> {
+        (self.recorder.rules.is_compacted && event.key.is_none()).then(|| "the record has no key".to_owned())
+    }
+
+    async fn send(&mut self, event: OutboxEvent, asked: Asked) -> Result<Option<Self::Acknowledgement>, PublishError> {
+        if let (Some(text), Some(value)) = (self.recorder.rules.refused_text, &event.value)
+            && !event.topic.ends_with("dead-letter")
+            && String::from_utf8_lossy(value).contains(text)
+        {
+            self.has_refused = true;
+            return Ok((asked != Asked::Nothing).then(|| ready(Err(PublishError::RecordRefused("invalid".into())))));
+        }
         let mut accepting = self.recorder.accepting.subscribe();
         accepting.wait_for(|accepting| *accepting).await.expect("the sender is kept");
         match self.recorder.is_idempotent {
@@ -113,6 +155,9 @@ impl Publisher for RecorderConnection {
     }
 
     async fn commit(&mut self, progress: &Progress) -> Result<Self::Outcome, PublishError> {
+        if self.has_refused {
+            return Ok(ready(Err(PublishError::TransactionRefused("invalid".into()))));
+        }
         self.recorder.events.lock().expect("no test panics in here").append(&mut self.open);
         *self.recorder.committed.lock().expect("no test panics in here") = Some(progress.clone());
         Ok(ready(Ok(())))

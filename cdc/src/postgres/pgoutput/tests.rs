@@ -3,7 +3,10 @@
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use super::{Cell, Column, DecodeError, Message, Operation, Relation, decode};
+use super::{
+    Cell, Change, Column, DecodeError, Decoded, Message, OldRow, Operation, Relation, ReplicaIdentity, TableMessage,
+    decode, decode_with,
+};
 use crate::postgres::lsn::Lsn;
 
 const BEGIN: &str = "420000000001530d600003047503504806000002d9";
@@ -103,6 +106,23 @@ fn other_operations_are_recognised_with_their_tables() {
     ] {
         assert_eq!(decode(bytes(hex)), Ok(Message::Other { operation, relation_ids: vec![0x400D] }), "{hex}");
     }
+}
+
+#[test]
+fn changes_keep_their_rows_and_relations_their_identity() {
+    let decoded = |hex| decode_with(bytes(hex), &|name| String::from_utf8(name.to_vec()).ok()).unwrap();
+    let old = |key| OldRow { is_key_only: true, cells: vec![text(key), Cell::Null, Cell::Null] };
+    let new = |last| vec![text("2"), text("ok"), text(last)];
+    for (hex, change) in [
+        (UPDATE, Change::Update { old: None, new: new("y") }),
+        (UPDATE_WITH_OLD_KEY, Change::Update { old: Some(old("1")), new: new("x") }),
+        (DELETE, Change::Delete { old: old("2") }),
+    ] {
+        assert_eq!(decoded(hex), Decoded::Table(TableMessage::Change { relation_id: 0x400D, change }));
+    }
+    let Decoded::Table(TableMessage::Relation(described)) = decoded(RELATION) else { panic!("not a relation") };
+    assert_eq!(described.replica_identity, ReplicaIdentity::Default);
+    assert_eq!(described.key_flags, [true, false, false, false, false, false]);
 }
 
 #[test]
