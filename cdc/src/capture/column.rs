@@ -42,7 +42,9 @@ impl Column {
     ) -> Column {
         let qualified = qualified(table, &column.name);
         let mask = options.masks.rule(&qualified).map(|rule| rule.mask.clone());
-        let mapper = ColumnMapper::new(column, details, types, &options.types);
+        let is_published = options.columns.allows(&qualified);
+        // In Debezium's keys, an excluded column is optional and has no default. Other bytes would move the keys.
+        let mapper = ColumnMapper::new(column, details.filter(|_| is_published), types, &options.types);
         let mut schema = mapper.schema().clone();
         let keeps_type = match (&mask, &schema.kind) {
             (None, _) | (Some(Mask::Truncate(_)), Kind::String) => true,
@@ -62,7 +64,7 @@ impl Column {
             Some(Mask::Truncate(_)) | None => schema,
             Some(_) => schema.with_parameter("masked", true),
         };
-        let (name, is_published) = (column.name.clone(), options.columns.allows(&qualified));
+        let name = column.name.clone();
         Column { name, schema, is_published, mapper: keeps_type.then_some(mapper), mask, length, zero, unavailable }
     }
 

@@ -20,7 +20,7 @@ const DEFAULT_PRECISION: &str = "64";
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub(crate) enum NameError {
     #[error(
-        "{0:?} is not a valid Avro record name: each part must consist of letters, digits and underscores, and not start with a digit. Set schema.name.adjustment.mode=avro"
+        "{0:?} is not a valid Avro record name: each part must consist of letters, digits and underscores. Set schema.name.adjustment.mode=avro"
     )]
     Record(String),
     #[error(
@@ -74,13 +74,16 @@ impl<'a> Translation<'a> {
     }
 
     fn record(&mut self, schema: &'a Schema, fields: &'a [Field], enclosing: &str) -> Result<String, NameError> {
-        let full_name = schema.name.as_deref().unwrap_or(DEFAULT_RECORD_NAME);
+        let connect_name = schema.name.as_deref().unwrap_or(DEFAULT_RECORD_NAME);
+        // Debezium's adjustment leaves a digit after a dot, as for the table `2024_orders`. Avro does not allow that.
+        let prefix = |part: &str| if part.starts_with(|first: char| first.is_ascii_digit()) { "_" } else { "" };
+        let full_name = connect_name.split('.').map(|part| [prefix(part), part].concat()).collect::<Vec<_>>().join(".");
         if !full_name.split('.').all(is_name) {
-            return Err(NameError::Record(full_name.to_owned()));
+            return Err(NameError::Record(connect_name.to_owned()));
         }
-        let (namespace, name) = full_name.rsplit_once('.').unwrap_or(("", full_name));
-        if !self.defined.insert(full_name) {
-            return Ok(quote(if namespace == enclosing { name } else { full_name }));
+        let (namespace, name) = full_name.rsplit_once('.').unwrap_or(("", &full_name));
+        if !self.defined.insert(connect_name) {
+            return Ok(quote(if namespace == enclosing { name } else { &full_name }));
         }
         let mut members = vec![("type", quote("record")), ("name", quote(name))];
         if namespace != enclosing {
