@@ -60,7 +60,7 @@ pub(crate) struct ColumnDetails {
 }
 
 const TABLES: &str = "select c.oid, n.nspname::text, c.relname::text, c.relreplident::text
-    from pg_class c join pg_namespace n on n.oid = c.relnamespace where c.oid = any($1::oid[])";
+    from pg_class c join pg_namespace n on n.oid = c.relnamespace where c.oid in (select unnest($1::oid[]))";
 
 /// `pg_get_expr` locks the relation that it is given. A default refers to no column, so it needs none. Constants are
 /// printed in the stream's format; the settings end with the transaction.
@@ -74,7 +74,7 @@ const COLUMNS: &str = "with settings as materialized (
         a.attnum
     from settings, pg_attribute a join pg_type t on t.oid = a.atttypid
     left join pg_attrdef d on d.adrelid = a.attrelid and d.adnum = a.attnum
-    where a.attrelid = any($1::oid[]) and a.attnum > 0 and not a.attisdropped order by a.attrelid, a.attnum";
+    where a.attrelid in (select unnest($1::oid[])) and a.attnum > 0 and not a.attisdropped order by a.attrelid, a.attnum";
 
 const INDEXES: &str = "select i.indrelid, c.relname::text,
         array(select a.attname::text from unnest(i.indkey) with ordinality k (attnum, position)
@@ -82,7 +82,8 @@ const INDEXES: &str = "select i.indrelid, c.relname::text,
               where k.position <= i.indnkeyatts order by k.position),
         not i.indimmediate, i.indisprimary, i.indisreplident
     from pg_index i join pg_class c on c.oid = i.indexrelid
-    where i.indrelid = any($1::oid[]) and i.indisunique and i.indisvalid and i.indpred is null and i.indexprs is null
+    where i.indrelid in (select unnest($1::oid[])) and i.indisunique and i.indisvalid
+        and i.indpred is null and i.indexprs is null
     order by i.indexrelid";
 
 impl TableDetails {

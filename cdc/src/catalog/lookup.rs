@@ -12,16 +12,18 @@ use crate::postgres::quoting::array;
 use crate::postgres::{Client, ControlError, TableName};
 
 /// A checksum of the catalog rows that a [`TableSet`] is read from, and the oldest running transaction. Every change
-/// gives a row a new `xmin`. `$1` are the tables, `$2` all members, and `$3` is the publication.
+/// gives a row a new `xmin`. `$1` are the tables, `$2` all members, and `$3` is the publication. They
+/// are unnested because `= any` would parse their text again for each row.
 const VERSION: &str = "select coalesce(sum(hashtextextended(version, 0)), 0)::text,
         pg_snapshot_xmin(pg_current_snapshot())::text::int8
     from (
         select oid || 'c' || xmin from pg_class where relkind in ('r', 'p', 'f') and relpersistence <> 't'
         union all select oid || 'n' || xmin from pg_namespace where nspname !~ '^pg_'
-        union all select inhrelid || 'h' || xmin from pg_inherits where inhparent = any($2::oid[])
-        union all select indexrelid || 'i' || xmin from pg_index where indrelid = any($2::oid[]) and indisunique
-        union all select attrelid || 'a' || xmin from pg_attribute where attrelid = any($1::oid[]) and attnum > 0
-        union all select oid || 'd' || xmin from pg_attrdef where adrelid = any($1::oid[])
+        union all select inhrelid || 'h' || xmin from pg_inherits where inhparent in (select unnest($2::oid[]))
+        union all select indexrelid || 'i' || xmin from pg_index where indrelid in (select unnest($2::oid[])) and indisunique
+        union all select attrelid || 'a' || xmin from pg_attribute
+            where attrelid in (select unnest($1::oid[])) and attnum > 0
+        union all select oid || 'd' || xmin from pg_attrdef where adrelid in (select unnest($1::oid[]))
         union all select oid || 'e' || xmin from pg_enum
         union all select oid || 'p' || xmin from pg_publication where pubname = $3
         union all select objid || 'r' from pg_depend where refclassid = 'pg_publication'::regclass

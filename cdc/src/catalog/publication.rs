@@ -133,7 +133,7 @@ async fn listed(
     };
     let query = format!(
         "select prrelid, {restrictions}, case when age(r.xmin) >= 0 then r.xmin::text::int8 end, r.oid
-        from pg_publication_rel r where prpubid = $1::oid and prrelid = any($2::oid[])"
+        from pg_publication_rel r where prpubid = $1::oid and prrelid in (select unnest($2::oid[]))"
     );
     let entry = |row: &tokio_postgres::Row| {
         let (filter, columns, filter_columns) = (row.try_get(1)?, row.try_get(2)?, row.try_get(3)?);

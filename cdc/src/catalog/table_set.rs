@@ -15,8 +15,8 @@ use crate::postgres::{Client, ControlError, TableName};
 pub(crate) struct TableSet {
     /// Each table with its partitions. An inheritance child is a table of its own.
     pub(crate) catalog: Catalog,
-    /// The captured name of each table that was renamed out of the lists.
-    former_names: BTreeMap<u32, TableName>,
+    /// The name by which each table was last selected, which a table keeps when it is renamed out of the lists.
+    names: BTreeMap<u32, TableName>,
     /// Pairs of a selected table and an inheritance child that is captured only because it descends from it.
     pub(crate) children: Vec<(u32, u32)>,
     /// Every member's details. Those of a partition have no columns.
@@ -26,7 +26,7 @@ pub(crate) struct TableSet {
 impl TableSet {
     pub(super) fn empty() -> TableSet {
         let catalog = Catalog { tables: Vec::new(), unmatched: Vec::new(), publication: None };
-        TableSet { catalog, former_names: BTreeMap::new(), children: Vec::new(), details: BTreeMap::new() }
+        TableSet { catalog, names: BTreeMap::new(), children: Vec::new(), details: BTreeMap::new() }
     }
 
     /// Reads the tables `selected`, and those of this set that were renamed and whose name no other table has taken.
@@ -37,14 +37,14 @@ impl TableSet {
         is_excluded: impl Fn(&TableName) -> bool,
         publication: &str,
     ) -> Result<TableSet, ControlError> {
-        let (mut oids, names): (BTreeSet<u32>, BTreeSet<TableName>) = selected.into_iter().unzip();
+        let (mut oids, taken): (BTreeSet<u32>, BTreeSet<TableName>) = selected.iter().cloned().unzip();
         let missing = self.catalog.tables.iter().filter(|table| {
             let oid = table.root().oid;
-            !oids.contains(&oid) && !names.contains(self.name(table)) && self.children.iter().all(|pair| pair.1 != oid)
+            !oids.contains(&oid) && !taken.contains(self.name(table)) && self.children.iter().all(|pair| pair.1 != oid)
         });
-        let former_names: BTreeMap<u32, TableName> =
-            missing.map(|table| (table.root().oid, self.name(table).clone())).collect();
-        oids.extend(former_names.keys());
+        let names: BTreeMap<u32, TableName> =
+            missing.map(|table| (table.root().oid, self.name(table).clone())).chain(selected).collect();
+        oids.extend(names.keys());
 
         let (mut groups, mut children, mut seen) = (BTreeMap::<u32, Vec<Member>>::new(), Vec::new(), BTreeSet::new());
         for (ancestor, member) in load_members(client, &Vec::from_iter(oids.iter().copied())).await? {
@@ -70,12 +70,12 @@ impl TableSet {
         let mut tables: Vec<OutboxTable> = groups.into_iter().filter_map(table).collect();
         tables.sort_by(|one, other| one.name().cmp(other.name()));
         let publication = publication::load(client, publication, &mut tables).await?;
-        Ok(TableSet { catalog: Catalog { tables, unmatched, publication }, former_names, children, details })
+        Ok(TableSet { catalog: Catalog { tables, unmatched, publication }, names, children, details })
     }
 
     /// The name in a table's topic and records.
     pub(crate) fn name<'a>(&'a self, table: &'a OutboxTable) -> &'a TableName {
-        self.former_names.get(&table.root().oid).unwrap_or(table.name())
+        self.names.get(&table.root().oid).unwrap_or(table.name())
     }
 
     /// The details of one of this set's members.

@@ -77,10 +77,13 @@ pub(crate) async fn check(
     for table in &tables.catalog.tables {
         let oid = table.root().oid;
         let identity = identity::problems(tables, table, &key(config, tables, table), version);
-        for message in missing_from_stream(config, table).into_iter().chain(identity) {
+        let refusals = [missing_from_stream(config, table), identity].concat();
+        // Publishing a refused table is no fix.
+        let is_unpublished = refusals.is_empty() && tables.catalog.publication.is_some() && !table.is_published();
+        for message in refusals {
             add(Check::Tables, Scope::Table(oid), message);
         }
-        if tables.catalog.publication.is_some() && !table.is_published() {
+        if is_unpublished {
             let (name, publication) = (table.name(), &config.publication);
             add(
                 Check::Tables,
@@ -197,7 +200,7 @@ pub(crate) async fn warnings(
 ) -> Result<Vec<String>, ControlError> {
     // The row of a system column keeps the `xmin` of the transaction that created the table.
     let query = "select i.inhrelid from pg_inherits i, pg_attribute created, pg_replication_slots s
-        where i.inhrelid = any($1::oid[]) and created.attrelid = i.inhrelid and created.attnum = -1 and s.slot_name = $2
+        where i.inhrelid in (select unnest($1::oid[])) and created.attrelid = i.inhrelid and created.attnum = -1 and s.slot_name = $2
           and not i.xmin = created.xmin and age(i.xmin) between 0 and age(s.catalog_xmin)";
     let rows = client.query(query, &[&array(tables.catalog.members().map(|member| member.oid)), &config.slot]).await?;
     let recent: Vec<u32> = rows.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?;

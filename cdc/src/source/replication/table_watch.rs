@@ -188,7 +188,7 @@ impl TableWatch {
         let (deadline, mut has_added) = (Instant::now() + PUBLISH_TIME_MAX, false);
         for table in &self.tracker.tables().catalog.tables {
             let oid = table.root().oid;
-            let is_refused = has(Scope::Table(oid)) || has(Scope::Connector) || self.published.contains(&oid);
+            let is_refused = has(Scope::Connector) || self.published.contains(&oid);
             if is_refused || !has(Scope::Unpublished(oid)) {
                 continue;
             }
