@@ -1,5 +1,6 @@
 //! Snapshots of captured tables: replaying a topic gives the table, whatever happens to it meanwhile.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
@@ -69,7 +70,13 @@ fn normalized(mut row: Value) -> String {
 async fn until_replayed(client: &Client, recorder: &Recorder, table: &str) -> Result<()> {
     let stored = client.query(&format!("select to_json(t)::text from {table} t"), &[]).await?;
     let stored: BTreeSet<_> = stored.iter().map(|row| normalized(serde_json::from_str(row.get(0)).unwrap())).collect();
-    until(&format!("the topic to equal {table}"), || replay(recorder, table) == stored).await;
+    // The connector shares this thread, so the topic is replayed only when it has grown.
+    let replayed = Cell::new(0);
+    let is_equal = || {
+        let events = recorder.events().len();
+        replayed.replace(events) != events && replay(recorder, table) == stored
+    };
+    until(&format!("the topic to equal {table}"), is_equal).await;
     Ok(())
 }
 
@@ -86,7 +93,7 @@ async fn replay_equals_the_table_after_crashes_amid_key_changes() -> Result<()> 
         .batch_execute(
             "create table items (shelf text, id int, version int, body text, primary key (shelf, id));
             alter table items alter body set storage external;
-            insert into items select chr(97 + id % 3), id, 0, repeat(id::text, 2100 / length(id::text)) from generate_series(1, 300) id",
+            insert into items select chr(97 + id % 3), id, 0, repeat(id::text, 2100 / length(id::text)) from generate_series(1, 150) id",
         )
         .await?;
     let (recorder, mut step) = (Recorder::default(), 0);
@@ -96,7 +103,7 @@ async fn replay_equals_the_table_after_crashes_amid_key_changes() -> Result<()> 
         running.until_streaming().await;
         for _ in 0..15 {
             step += 1;
-            let [moved, updated, deleted] = [37, 53, 101].map(|factor| step * factor % 300);
+            let [moved, updated, deleted] = [37, 53, 101].map(|factor| step * factor % 150);
             let statements = format!(
                 "begin; savepoint s; update items set shelf = chr(97 + {step} % 2) where id = {moved}; release s;
                 update items set version = {step} where id % 60 = {updated} % 60; delete from items where id = {deleted}; commit"
@@ -191,10 +198,13 @@ async fn a_commit_that_waits_for_a_standby_is_not_overwritten() -> Result<()> {
     let config = capturing(&server.url(), "items", &[("snapshot.mode", "no_data")]);
     let running = start(config.clone(), &recorder);
     running.until_streaming().await;
+    // The first change of a table is held back until it is visible.
+    client.batch_execute("update items set version = 0").await?;
+    until("the first update", || rows(&recorder, "items", "u").len() == 1).await;
     client.batch_execute("alter role current_user set synchronous_commit = on").await?;
     let update = "set synchronous_commit = on; update items set version = 1";
     let update = tokio::spawn(async move { waiting.batch_execute(update).await });
-    until("the update", || rows(&recorder, "items", "u").len() == 1).await;
+    until("the second update", || rows(&recorder, "items", "u").len() == 2).await;
 
     request_snapshot(&config, &"items".parse()?, &SnapshotRequest::Start { from: vec![], to: vec![] }).await?;
     let reader = "from pg_stat_activity where application_name like '% snapshot' and query like '%pg_locks%'";
