@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::Args;
+use pillion_cdc::OnFailure;
 use pillion_console::TraceStore;
 use pillion_trace_context::telemetry::TelemetrySettings;
 
@@ -26,6 +27,7 @@ Examples:
   pillion dev --capture tables --table 'public.*'   capture the tables that you create
 
 Without --data-dir, the data is temporary: its default applies only to `broker` and `run`.
+A connector with --capture tables is retried (on.failure=pause) until its tables exist.
 
 An installed PostgreSQL is used if there is one; otherwise it is downloaded once (about 15 MB).
 It listens on 127.0.0.1, and your service can use it. The first line on standard output is the
@@ -104,7 +106,12 @@ impl Arguments {
         self.broker.data_dir = Some(base.join("broker"));
         let url = postgres.url("postgres");
         let served = async {
-            let configuration = self.configuration.read(parts, |layers| self.add_to(layers, &url))?;
+            let mut configuration = self.configuration.read(parts, |layers| self.add_to(layers, &url))?;
+            // A new database has no tables yet, and the user can create them only while it runs.
+            let named = configuration.named_connectors.iter_mut().map(|named| &mut named.config);
+            for connector in named.chain(&mut configuration.connector).filter(|one| one.capture.is_enabled()) {
+                connector.on_failure = OnFailure::Pause;
+            }
             let is_secured = configuration.broker.as_ref().is_some_and(|broker| {
                 let first = broker.listeners.first().and_then(|first| broker.security_protocol(&first.name));
                 first != Some(pillion_broker::SecurityProtocol::Plaintext)
