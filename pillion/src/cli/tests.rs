@@ -272,6 +272,6 @@ fn what_prints_something_prints_json_too() {
     let mut without = Vec::new();
     check(&CommandLine::whole(), "", &mut without);
     // Those that run on, and those that write a file's content.
-    let known = ["run", "broker", "cdc", "dev", "demo", "generate completions", "generate man"];
+    let known = ["run", "broker", "dev", "demo", "generate completions", "generate man"];
     assert_eq!(without, known);
 }
