@@ -362,3 +362,27 @@ async fn initial_only_publishes_no_changes_after_the_snapshot() -> Result<()> {
     assert_eq!((read_ids(&recorder, "items"), recorder.events().len()), (vec![1, 2], 2));
     Ok(running.stop().await?)
 }
+
+#[tokio::test]
+async fn replaced_renamed_and_republished_tables_are_snapshotted() -> Result<()> {
+    let server = Server::start().await?;
+    let client = server.connect().await?;
+    client.batch_execute("create table items (id int primary key); insert into items values (1)").await?;
+    let recorder = Recorder::default();
+    let running = start(capturing(&server.url(), r"public\.items(_new)?", &[]), &recorder);
+    until_replayed(&client, &recorder, "items").await?;
+    // Each script ends with a change, at which the connector reads the catalog again.
+    let scripts = [
+        "create table copy (id int primary key); insert into copy values (1), (2); drop table items;
+        alter table copy rename to items; alter publication pillion_tables add table items; insert into items values (3)",
+        "alter publication pillion_tables drop table items; insert into items values (4);
+        alter publication pillion_tables add table items; insert into items values (5)",
+    ];
+    for script in scripts {
+        client.batch_execute(script).await?;
+        until_replayed(&client, &recorder, "items").await?;
+    }
+    client.batch_execute("alter table items rename to items_new; insert into items_new values (6)").await?;
+    until_replayed(&client, &recorder, "items_new").await?;
+    Ok(running.stop().await?)
+}

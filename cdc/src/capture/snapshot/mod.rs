@@ -344,7 +344,9 @@ impl Snapshotter {
         retry.at = now + (RETRY_DELAY * (1 << retry.failures.min(8))).min(Duration::from_secs(60));
         retry.failures = retry.failures.saturating_add(1);
         let reason = match failure {
-            Failure::TableChanged => return,
+            // The list of tables is normally brought up to date within seconds.
+            Failure::TableChanged if retry.failures < 7 => return,
+            Failure::TableChanged => "the table no longer matches its description. Restart the connector".to_owned(),
             Failure::Locked => "another session holds an exclusive lock on the table".to_owned(),
             Failure::Other(reason) => reason,
             Failure::InvalidKey | Failure::OrderChanged => {
