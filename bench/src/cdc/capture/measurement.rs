@@ -145,7 +145,7 @@ fn arguments(side: Side, workload: &Workload, format: Format) -> Vec<String> {
         &["--router", "none", "--sink", "connect"]
     } else {
         settings.push(format!("schemas.enable={has_schemas}"));
-        &["--capture", "tables"]
+        &["--capture", "tables", "--auto-init"]
     };
     let settings = settings.into_iter().flat_map(|setting| ["--set".to_owned(), setting]);
     options.iter().map(|&option| option.to_owned()).chain(settings).collect()
