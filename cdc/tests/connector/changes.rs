@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use anyhow::Result;
 use pillion_cdc::router::OutboxEvent;
-use pillion_cdc::{ConnectorConfig, Progress, TableOperation};
-use pillion_test_postgres::Server;
+use pillion_cdc::{ConnectorConfig, Progress, State, TableOperation};
+use pillion_test_postgres::{HeldPort, Server};
 use serde_json::{Value, json};
 use tokio_postgres::Client;
 
@@ -316,6 +316,21 @@ async fn heartbeats_are_published_and_their_query_is_run() -> Result<()> {
     until_true(&setup.client, "select count(*) > 1 from beats").await?;
     until("two heartbeats", || setup.values("__debezium-heartbeat.pillion").len() > 1).await;
     Ok(running.stop().await?)
+}
+
+#[tokio::test]
+async fn an_unavailable_schema_registry_is_waited_for_with_the_slot_held() -> Result<()> {
+    let (setup, port) = (Setup::new(ITEMS, Rules::default()).await?, HeldPort::any()?);
+    let url = format!("http://{}", port.address());
+    let running = setup.start(&[("value.format", "avro"), ("schema.registry.url", &url)]).await;
+    setup.run(&["insert into items values (1)"]).await?;
+    let is_reported = || running.status.snapshot().last_error.is_some_and(|error| error.contains("schema registry"));
+    until("the registry's error", is_reported).await;
+    assert_eq!(running.status.snapshot().state, State::WaitingForBroker);
+    until_true(&setup.client, "select active from pg_replication_slots").await?;
+    running.stop().await?;
+    assert_eq!(setup.finish(setup.start(&[]).await, 9).await?, ["items c 1", "items c 9"]);
+    Ok(())
 }
 
 #[tokio::test]

@@ -7,8 +7,8 @@ use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
 use opentelemetry_proto::tonic::trace::v1::{Span, Status};
-use pillion_trace_context::TracingSpanContext;
 use pillion_trace_context::telemetry::{RecordTracerProvider, SamplerSetting, SpanLimits};
+use pillion_trace_context::{TracingSpanContext, conventions};
 use prost::Message;
 
 use super::Relay;
@@ -58,6 +58,10 @@ fn recorded_by(sampler: SamplerSetting, event: &mut OutboxEvent, end: impl FnOnc
     if let Some(span) = relay(Some(&spans)).start(event, &position(), COMMIT_TIME_MICROS, &rows) {
         end(span);
     }
+    exported(&spans)
+}
+
+fn exported(spans: &RecordTracerProvider) -> Vec<Span> {
     let request = ExportTraceServiceRequest::decode(spans.take_encoded()).unwrap();
     let scopes = request.resource_spans.into_iter().flat_map(|resource| resource.scope_spans);
     scopes.flat_map(|scope| scope.spans).collect()
@@ -166,4 +170,20 @@ fn without_telemetry_the_rows_own_context_goes_on_unchanged() {
     assert!(relay.start(&mut event, &position(), COMMIT_TIME_MICROS, &Arc::default()).is_none());
     assert_eq!(event, before);
     assert_eq!(traceparent(&event), context);
+}
+
+#[test]
+fn the_span_of_a_change_has_its_id_and_no_column_value() {
+    let spans = RecordTracerProvider::in_memory(10, SamplerSetting::ParentBasedAlwaysOn, SpanLimits::DEFAULT);
+    let mut event = event(Some(&format!("00-{TRACE_ID}-00f067aa0ba902b7-01")));
+    let header = |key: &str, value: &'static str| Header { key: key.into(), value: Some(value.into()) };
+    event.headers = vec![header("id", "0/1530D60:1:0"), header("type", "from a column")];
+    let before = event.clone();
+    drop(relay(Some(&spans)).start_change(&mut event, &position(), COMMIT_TIME_MICROS, &Arc::default()));
+    let span = exported(&spans).pop().unwrap();
+    let names =
+        [conventions::MESSAGING_MESSAGE_ID, conventions::MESSAGING_KAFKA_MESSAGE_KEY, conventions::PILLION_EVENT_TYPE];
+    assert_eq!(names.map(|name| attribute(&span, name)), ["0/1530D60:1:0", "", ""]);
+    assert_eq!((&event.key, &event.headers), (&before.key, &before.headers));
+    assert_ne!(traceparent(&event), traceparent(&before));
 }
