@@ -32,16 +32,18 @@ pub(super) fn read(
     warnings: &mut Vec<String>,
 ) -> (Option<ConnectorConfig>, Vec<NamedConnector>) {
     let is_alone = named.is_empty();
-    let is_inherited_only = !is_alone && !names_database(plain);
+    // A command that needs no database may have put a stand-in into such a template.
+    let is_template = !is_alone && !names_database(plain);
+    let is_inherited_only = is_template && !has_stand_in(plain);
     let url = if is_inherited_only { NO_DATABASE.parse().ok() } else { postgres_url(plain, problems) };
     let (mut connector, mut inherited_problems) = (None, Vec::new());
     if let Some(url) = url {
         let (config, unset) = typed(url, &own_plain_keys(plain, named));
         problems.extend(unset.into_iter().map(|(_, problem)| problem));
         inherited_problems = invalid(&config);
-        if is_inherited_only && config.capture.is_enabled() {
-            // Each connector may complete these settings, with its tables for example, and is checked by itself.
-            inherited_problems.clear();
+        if is_template && config.capture.is_enabled() {
+            // Each connector may complete it, with its tables for example. Only an outbox's keys cannot be completed.
+            inherited_problems.retain(|problem| problem.starts_with("capture = "));
         }
         problems.extend(inherited_problems.iter().cloned());
         connector = (!is_inherited_only).then_some(config);
@@ -62,7 +64,7 @@ pub(super) fn read(
         }
         problems.extend(found.into_iter().map(|problem| format!("connector {name}: {problem}")));
     }
-    problems.extend(clashes(connector.as_ref(), &others));
+    problems.extend(clashes(connector.as_ref().filter(|_| !is_template), &others));
     let is_explicit = |own: &Settings| own.contains_key(keys::MESSAGE_PREFIX);
     let first = connector.as_mut().map(|config| Candidate { name: "default", is_explicit: is_explicit(plain), config });
     let rest = others.iter_mut().map(|NamedConnector { name, config, .. }| Candidate {
@@ -85,11 +87,16 @@ fn own_plain_keys(plain: &Settings, named: &Named) -> Settings {
     settings
 }
 
+fn is_given(plain: &Settings, key: &str) -> bool {
+    plain.get(key).is_some_and(|setting| setting.origin != Origin::Default)
+}
+
 fn names_database(plain: &Settings) -> bool {
-    let is_given = |key: &str| plain.get(key).is_some_and(|setting| setting.origin != Origin::Default);
-    let is_stand_in =
-        plain.contains_key(keys::POSTGRES_URL) && !keys::DATABASE_KEYS.iter().any(|(key, _)| is_given(key));
-    is_given(keys::POSTGRES_URL) || is_given(keys::DATABASE_NAME) || is_stand_in
+    is_given(plain, keys::POSTGRES_URL) || is_given(plain, keys::DATABASE_NAME)
+}
+
+fn has_stand_in(plain: &Settings) -> bool {
+    plain.contains_key(keys::POSTGRES_URL) && !keys::DATABASE_KEYS.iter().any(|(key, _)| is_given(plain, key))
 }
 
 /// The connector, and the keys whose values it does not take, with the reason.

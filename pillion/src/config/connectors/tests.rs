@@ -215,6 +215,8 @@ fn each_kind_of_connector_inherits_only_its_own_keys() {
     assert_eq!((outbox.tables[0].to_string().as_str(), outbox.capture.is_enabled()), ("public.outbox", false));
     let completed = ["capture=tables", ORDERS, "connector.orders.table.include.list=orders"];
     assert!(read(&completed).unwrap().named_connectors[0].config.capture.is_enabled());
+    assert!(super::super::effective(layers(&completed)).is_ok());
+    assert!(problems(&[&completed[..], &["snapshot=initial"]].concat())[0].contains("use snapshot.mode"));
 }
 
 #[test]
