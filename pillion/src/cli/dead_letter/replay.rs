@@ -12,6 +12,10 @@ use crate::cli::connectors::ConnectorsFlags;
 use crate::cli::process::{self, Kind};
 use crate::cli::report::Report;
 
+const TABLE_CHANGE: &str = "a change of a captured table (capture=tables) cannot be replayed, because it could overwrite a \
+    newer one. Fix the cause, then publish the row's current state with `pillion cdc snapshot TABLE --from KEY --to KEY`; \
+    `pillion dead-letter show` prints the key. A snapshot does not repeat a delete";
+
 /// Insert dead letters into their outbox table again, optionally corrected, so that they are published
 #[derive(Debug, Args)]
 #[command(
@@ -48,6 +52,9 @@ pub(super) struct Replay {
 
 impl Replay {
     pub(super) fn execute(self) -> Result<()> {
+        if self.connectors.all()?.iter().all(|one| one.config.capture.is_enabled()) {
+            bail!(TABLE_CHANGE);
+        }
         let one = self.connectors.one_outbox()?;
         process::run(Kind::Tool, async {
             let config = &one.config;
@@ -87,6 +94,9 @@ impl Replay {
         letter: Option<DeadLetter>,
     ) -> Result<(&'static str, String)> {
         let mut letter = letter.context("the record is not a dead letter of the connector")?;
+        if letter.row.is_none() && letter.message.is_none() {
+            bail!(TABLE_CHANGE);
+        }
         for column in &self.columns {
             let (name, value) = column.split_once('=').map_or((&**column, None), |(name, value)| (name, Some(value)));
             letter.mend(name, value)?;
