@@ -220,7 +220,7 @@ impl<'a> ChangeHandler<'a> {
         let Some(transaction) = &mut self.transaction else { return Ok(()) };
         if prefix == CONTEXT_PREFIX {
             if let Err(error) = transaction.set_context(content) {
-                tracing::warn!(commit_lsn = %position.commit_lsn, "a {CONTEXT_PREFIX} message is ignored: {error}");
+                tracing::warn!(commit_lsn = %position.commit_lsn, "invalid {CONTEXT_PREFIX} message: {error}");
             }
             return Ok(());
         }
