@@ -383,7 +383,8 @@ async fn a_promoted_standby_continues_the_stream() -> Result<()> {
         let slot = ["select pg_create_logical_replication_slot('pillion_tables', 'pgoutput')"];
         let mut creating = std::pin::pin!(setup.run(&slot));
         while tokio::time::timeout(std::time::Duration::from_millis(50), &mut creating).await.is_err() {
-            old.batch_execute("select pg_log_standby_snapshot(), pg_switch_wal()").await?;
+            // The message's commit flushes the snapshot's record.
+            old.batch_execute("select pg_log_standby_snapshot(), pg_logical_emit_message(true, 'flush', '')").await?;
         }
     }
     let running = setup.start(&[("adopt.slot", "true")]).await;
