@@ -133,11 +133,6 @@ impl ConnectorsFlags {
         Ok(())
     }
 
-    /// The one that is meant.
-    pub(super) fn one(&self) -> Result<Chosen> {
-        Self::only(self.all()?)
-    }
-
     /// The one that is meant and reads an outbox.
     pub(super) fn one_outbox(&self) -> Result<Chosen> {
         Self::only(self.outboxes()?)
