@@ -209,7 +209,7 @@ async fn a_commit_that_waits_for_a_standby_is_not_overwritten() -> Result<()> {
     request_snapshot(&config, &"items".parse()?, &SnapshotRequest::Start { from: vec![], to: vec![] }).await?;
     let reader = "from pg_stat_activity where application_name like '% snapshot' and query like '%pg_locks%'";
     until_true(&client, &format!("select count(*) > 0 {reader}")).await?;
-    client.batch_execute("select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep'").await?;
+    until_true(&client, "select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep'").await?;
     update.await??;
     until("the row", || !rows(&recorder, "items", "r").is_empty()).await;
     assert_eq!(rows(&recorder, "items", "r"), [json!({"id": 1, "version": 1})]);

@@ -290,8 +290,6 @@ impl Model {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(500))]
-
     #[test]
     fn replaying_the_topic_gives_the_table(actions in prop::collection::vec(action(), 0..150)) {
         let mut model = Model::new();

@@ -145,9 +145,10 @@ impl Snapshots {
             Ok(request) => (request.table.chars().take(200).collect(), self.snapshotter.request(request)),
             Err(reason) => (String::new(), Err(reason)),
         };
+        let table = table.escape_debug();
         match result {
-            Ok(()) => tracing::info!(?table, "snapshot request received"),
-            Err(reason) => tracing::warn!(?table, "snapshot request ignored: {reason}"),
+            Ok(()) => tracing::info!(%table, "snapshot request received"),
+            Err(reason) => tracing::warn!(%table, "snapshot request ignored: {reason}"),
         }
     }
 
