@@ -119,9 +119,9 @@ fn an_invalid_name_is_refused_with_the_option_that_adjusts_it() {
         schema_text(&Schema::new(Kind::Struct(vec![Field::new(field, Schema::new(Kind::Int32))])).named(record))
     };
     assert!(text("shop.Key", "größe").is_ok());
+    assert!(text("shop.1st.Key", "id").unwrap().contains(r#""namespace":"shop._1st""#));
     for (record, field, option) in [
         ("my-shop.Key", "id", "schema.name.adjustment.mode"),
-        ("shop.1st.Key", "id", "schema.name.adjustment.mode"),
         ("shop.Key", "unit price", "field.name.adjustment.mode"),
         ("shop.Key", "2fa", "field.name.adjustment.mode"),
     ] {
