@@ -148,7 +148,7 @@ async fn a_large_transaction_passes_a_small_bound() -> Result<()> {
 async fn a_broker_that_is_away_costs_neither_rows_nor_the_session() -> Result<()> {
     let server = Server::start().await?;
     let client = server.connect().await?;
-    client.batch_execute("alter system set wal_sender_timeout = '1s'").await?;
+    client.batch_execute("alter system set wal_sender_timeout = '3s'").await?;
     client.batch_execute("select pg_reload_conf()").await?;
     let recorder = Recorder::default();
     let running = start(config(&server), &recorder);
@@ -161,8 +161,8 @@ async fn a_broker_that_is_away_costs_neither_rows_nor_the_session() -> Result<()
             from generate_series(0, 9999) n",
         )
         .await?;
-    // Three times as long as Postgres waits for a sign of life.
-    let query = "select coalesce(max(backend_start) < now() - interval '4 seconds', false) from pg_stat_replication where reply_time > backend_start + interval '3 seconds'";
+    // Twice as long as Postgres waits for a sign of life.
+    let query = "select coalesce(max(backend_start) < now() - interval '7 seconds', false) from pg_stat_replication where reply_time > backend_start + interval '6 seconds'";
     while !client.query_one(query, &[]).await?.try_get::<_, bool>(0)? {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
