@@ -26,11 +26,12 @@ struct Pure {
     but: Option<&'static str>,
 }
 
-const PURE: [Pure; 9] = [
+const PURE: [Pure; 10] = [
     Pure { folder: "wire/src/", also: &[], but: None },
     Pure { folder: "wire/derive/src/", also: &[], but: None },
     Pure { folder: "cdc/src/postgres/pgoutput/", also: &[], but: None },
     Pure { folder: "cdc/src/router/", also: &[], but: None },
+    Pure { folder: "cdc/src/capture/", also: &[], but: None },
     // Its files come through the disk's seam, its time from its caller; requests are the handlers' business.
     // Its simulation is a test, which tells its stories on several threads.
     Pure {
