@@ -248,6 +248,35 @@ async fn an_unchanged_toast_value_is_named_reselected_or_taken_from_the_old_row(
 }
 
 #[tokio::test]
+async fn reselecting_waits_for_a_locked_table() -> Result<()> {
+    let table =
+        format!("create table items (id int primary key, note text, n int); insert into items values (1, {TOASTED})");
+    let (setup, reselect) = (Setup::new(&table, Rules::default()).await?, [("unavailable.value.mode", "reselect")]);
+    setup.finish(setup.start(&reselect).await, 2).await?;
+    setup.run(&["update items set n = 1 where id = 1", "begin; lock items"]).await?;
+    let running = setup.start(&reselect).await;
+    until("a lock timeout", || running.status.snapshot().sessions > 1 || setup.values("items").len() > 1).await;
+    setup.run(&["commit"]).await?;
+    assert_eq!(setup.finish(running, 3).await?, ["items c 2", "items u 1", "items c 3"]);
+    assert_eq!(header(&setup.recorder.events()[1], "pillion.unavailable"), None);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_retired_table_is_ignored_once_another_has_its_name() -> Result<()> {
+    let setup = Setup::new(&format!("{ITEMS}; create table next (like items including all)"), Rules::default()).await?;
+    let running = setup.start(&[]).await;
+    setup.run(&["alter publication pillion_tables add table next", "alter table items rename to retired"]).await?;
+    setup.run(&["insert into retired values (1)"]).await?;
+    until("the retired table's row", || setup.values("items").len() == 1).await;
+    setup.run(&["alter table next rename to items", "insert into items values (1)"]).await?;
+    until("the new table's row", || setup.values("items").len() == 2).await;
+    setup.run(&["delete from retired"]).await?;
+    assert_eq!(setup.finish(running, 2).await?, ["items c 1", "items c 1", "items c 2"]);
+    Ok(())
+}
+
+#[tokio::test]
 async fn an_oversized_old_row_follows_on_error() -> Result<()> {
     let table = format!(
         "{ITEMS}; alter table items replica identity full; insert into items values (1, {TOASTED}), (2, {TOASTED})"

@@ -23,6 +23,14 @@ pub(crate) enum WalsenderError {
     Decode(#[from] DecodeError),
 }
 
+impl WalsenderError {
+    /// The server's error code for a refusal; otherwise empty.
+    pub(crate) fn sql_state(&self) -> &str {
+        let WalsenderError::Refused { reason, .. } = self else { return "" };
+        reason.rsplit_once("(SQLSTATE ").map_or("", |(_, state)| state.trim_end_matches(')'))
+    }
+}
+
 impl From<io::Error> for WalsenderError {
     fn from(error: io::Error) -> WalsenderError {
         WalsenderError::Lost(match error.kind() {

@@ -203,14 +203,9 @@ fn text(row: &[Cell], index: usize) -> String {
     }
 }
 
-fn sql_state(error: &WalsenderError) -> &str {
-    let WalsenderError::Refused { reason, .. } = error else { return "" };
-    reason.rsplit_once("(SQLSTATE ").map_or("", |(_, state)| state.trim_end_matches(')'))
-}
-
 /// Input functions raise all kinds of errors. Only privileges (42501) and the server's state (5…) are other causes.
 fn invalid_key(error: WalsenderError) -> Failure {
-    match sql_state(&error) {
+    match error.sql_state() {
         state if state.is_empty() || state == "42501" || state.starts_with('5') => error.into(),
         _ => Failure::InvalidKey,
     }
@@ -218,7 +213,7 @@ fn invalid_key(error: WalsenderError) -> Failure {
 
 impl From<WalsenderError> for Failure {
     fn from(error: WalsenderError) -> Failure {
-        Failure::Other(match sql_state(&error) {
+        Failure::Other(match error.sql_state() {
             // The table or its schema was renamed or dropped.
             "42P01" | "3F000" => return Failure::TableChanged,
             "55P03" => return Failure::Locked,

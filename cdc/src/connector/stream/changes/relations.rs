@@ -40,6 +40,20 @@ struct Entry {
     /// It is looked up at the first change, because the stream also describes partitions whose changes it sends as
     /// their parent's.
     state: Option<Resolved>,
+    /// The transaction for which `state` was looked up.
+    transaction_id: u32,
+}
+
+impl Entry {
+    /// Whether the relation was renamed, and another table has the name under which it is captured. The stream does not
+    /// show when that happened.
+    fn has_successor(&self, tables: &CapturedTables) -> bool {
+        let Some(Resolved::Captured(target)) = &self.state else { return false };
+        let Relation { schema, name, .. } = &self.described.relation;
+        (schema, name) != (&target.name.schema, &target.name.name)
+            && !target.is_partition
+            && tables.iter().any(|table| table.name == target.name && table.details.oid != target.details.oid)
+    }
 }
 
 /// Whether a relation's changes are captured.
@@ -93,7 +107,7 @@ impl<'a> Relations<'a> {
             }
         }
         let (id, name) = (*id, format!("{schema}.{name}").into());
-        self.by_id.insert(id, Entry { name, described: Arc::new(described), state: None });
+        self.by_id.insert(id, Entry { name, described: Arc::new(described), state: None, transaction_id: 0 });
         Ok(())
     }
 
@@ -121,7 +135,9 @@ impl<'a> Relations<'a> {
             self.layouts = 0;
         }
         let Some(entry) = self.by_id.get_mut(&id) else { return Ok(None) };
-        if entry.state.is_none() {
+        let transaction_id = reader.transaction_id();
+        if entry.state.is_none() || (entry.transaction_id != transaction_id && entry.has_successor(&self.tables)) {
+            entry.transaction_id = transaction_id;
             entry.state = Some(Box::pin(look_up(self.config, &entry.described, reader)).await?);
         }
         self.layouts +=

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use pillion_trace_context::causes;
 use tokio::time::timeout;
 
 use crate::capture::Reselect;
@@ -33,7 +32,8 @@ impl<'a> Reselector<'a> {
     }
 
     /// The missing values with their columns' indexes. There are none if the row is gone or PostgreSQL refuses the
-    /// query; the record then has the placeholder and names the columns in a header.
+    /// query permanently; the record then has the placeholder and names the columns in a header. After a temporary
+    /// failure, such as a lock timeout, the next session reads them.
     pub(super) async fn read(
         &mut self,
         (table, oid): (&TableName, u32),
@@ -60,14 +60,17 @@ impl<'a> Reselector<'a> {
                 let row = <[_; 1]>::try_from(rows).map(|[row]| row).unwrap_or_default();
                 Ok(wanted.columns.iter().map(|(index, _)| *index).zip(row).collect())
             }
-            Err(error @ WalsenderError::Refused { .. }) if self.reader.is_some() => {
+            // Invalid data, a missing schema, or a missing table, column or privilege.
+            Err(error) if self.reader.is_some() && matches!(error.sql_state().get(..2), Some("22" | "3F" | "42")) => {
                 if !std::mem::replace(&mut self.is_failing, true) {
                     // The server's message may quote a key.
-                    let reason = causes::text(&error);
-                    let state = reason.rsplit_once("(SQLSTATE ").and_then(|(_, state)| state.get(..5));
-                    tracing::warn!(%table, sqlstate = state, "unchanged TOAST values cannot be reselected, so records have the placeholder. Check that the columns still exist and that the role may SELECT them");
+                    tracing::warn!(%table, sqlstate = error.sql_state(), "unchanged TOAST values cannot be reselected, so records have the placeholder. Check that the columns still exist and that the role may SELECT them");
                 }
                 Ok(Vec::new())
+            }
+            Err(error @ WalsenderError::Refused { .. }) if self.reader.is_some() => {
+                let reason = format!("reselecting from {table} failed with SQLSTATE {}", error.sql_state());
+                Err(ReplicationError::Lost(reason.into()))
             }
             Err(error) => Err(error.into()),
         }
