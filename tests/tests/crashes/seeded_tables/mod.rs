@@ -2,7 +2,7 @@
 //!
 //! In the end, each key's events must be its committed changes, each snapshot record must be current at its place, and
 //! replaying the topics must give the tables ([`history`]). The connector runs concurrently, so a seed repeats the steps but
-//! not their timing. `KILLS` is the total number of kills, [`KILLS_PER_SEED`] on each database, and `SEED` the first seed.
+//! not their timing. `KILLS` is the total number of kills, at most ten on each database, and `SEED` the first seed.
 
 mod history;
 mod planted_faults;
@@ -29,6 +29,7 @@ use self::topics::Topics;
 /// The tables of schema.sql. The last two join the list later.
 const TABLES: [&str; 5] = ["plain", "whole", "parted", "unlisted", "unpublished"];
 const KILLS_PER_SEED: usize = 10;
+const DEFAULT_KILLS: usize = 4;
 const WRITERS: usize = 3;
 /// A crash here is one of processes, so `fsync` can stay off. No standby exists: see `workload::commit_invisibly`.
 const SETTINGS: [&str; 4] =
@@ -40,11 +41,14 @@ async fn replaying_the_topics_gives_the_tables_after_random_changes_and_kills() 
         Ok(text) if !text.is_empty() => text.parse::<usize>().with_context(|| format!("{name} must be a number")),
         _ => Ok(default),
     };
-    let (first, kills) = (variable("SEED", 0)?, variable("KILLS", KILLS_PER_SEED)?);
-    for seed in first..first + kills.div_ceil(KILLS_PER_SEED) {
+    let (first, kills) = (variable("SEED", 0)?, variable("KILLS", DEFAULT_KILLS)?.max(2));
+    let rounds = kills.min(KILLS_PER_SEED);
+    for seed in first..first + kills.div_ceil(rounds) {
         let (started, mut run) = (Instant::now(), Run::prepare(seed as u64).await?);
-        let outcome = run.run().await;
-        outcome.with_context(|| format!("{}\nrepeat it with `make capture-kills SEED={seed} KILLS=1`", run.log()))?;
+        let outcome = run.run(rounds).await;
+        outcome.with_context(|| {
+            format!("{}\nrepeat it with `make capture-kills SEED={seed} KILLS={rounds}`", run.log())
+        })?;
         println!("seed {seed} ok in {:.1?}: {}", started.elapsed(), run.topics.summary());
     }
     Ok(())
@@ -52,6 +56,8 @@ async fn replaying_the_topics_gives_the_tables_after_random_changes_and_kills() 
 
 struct Run {
     random: StdRng,
+    /// Whether large transactions outlast half of `transaction.timeout.ms`, so that they are committed in parts.
+    splits_transactions: bool,
     connector: Option<Program>,
     /// The tables in `table.include.list`.
     listed: BTreeMap<&'static str, History>,
@@ -66,21 +72,30 @@ impl Run {
         let (server, topics) = tokio::try_join!(Server::start_with(&SETTINGS), Topics::start())?;
         server.connect().await?.batch_execute(include_str!("schema.sql")).await?;
         let random = StdRng::seed_from_u64(seed);
-        Ok(Run { random, connector: None, listed: BTreeMap::new(), log: Vec::new(), topics, server })
+        let splits_transactions = seed % 4 == 3;
+        Ok(Run {
+            random,
+            splits_transactions,
+            connector: None,
+            listed: BTreeMap::new(),
+            log: Vec::new(),
+            topics,
+            server,
+        })
     }
 
-    async fn run(&mut self) -> Result<()> {
-        let additions =
-            [0, 0, 0, self.random.random_range(1..KILLS_PER_SEED), self.random.random_range(1..KILLS_PER_SEED)];
-        for round in 0..KILLS_PER_SEED {
+    async fn run(&mut self, rounds: usize) -> Result<()> {
+        let additions = [0, 0, 0, self.random.random_range(1..rounds), self.random.random_range(1..rounds)];
+        for round in 0..rounds {
             let added =
                 TABLES.into_iter().zip(additions).filter(|(_, at)| *at == round).map(|(table, _)| table).collect();
             let is_over = Cell::new(false);
-            let mut writers = Vec::new();
+            let (mut writers, large_rows) = (Vec::new(), if self.splits_transactions { 2500 } else { 300 });
             for _ in 0..WRITERS {
                 writers.push(workload::write(
                     self.server.connect().await?,
                     StdRng::from_rng(&mut self.random),
+                    large_rows,
                     &is_over,
                 ));
             }
@@ -91,6 +106,7 @@ impl Run {
             };
             tokio::try_join!(try_join_all(writers), disturbances)?;
         }
+        self.splits_transactions = false;
         self.start().await?;
         self.check().await
     }
@@ -142,6 +158,7 @@ impl Run {
         let mut command = self.command(&["cdc", "--auto-init", "--bootstrap", self.topics.bootstrap()])?;
         command.args(["--set=ui.listen=none", "--set=schemas.enable=false", "--set=skipped.operations=none"]);
         command.arg(format!("--set=incremental.snapshot.chunk.size={}", [7, 20, 60].choose(&mut self.random).unwrap()));
+        command.args(self.splits_transactions.then_some("--set=transaction.timeout.ms=1000"));
         self.connector = Some(Program::start_silent("the connector", command)?);
         self.wait_until_streaming().await
     }

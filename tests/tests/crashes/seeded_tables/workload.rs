@@ -24,14 +24,14 @@ const EXPECTED_ERRORS: [SqlState; 4] = [
     SqlState::QUERY_CANCELED,
 ];
 
-/// Runs transactions until `is_over` is set or the server crashes.
-pub(super) async fn write(client: Client, mut random: StdRng, is_over: &Cell<bool>) -> Result<()> {
+/// Runs transactions until `is_over` is set or the server crashes. A large one inserts and deletes `large_rows` rows.
+pub(super) async fn write(client: Client, mut random: StdRng, large_rows: u32, is_over: &Cell<bool>) -> Result<()> {
     for _ in 0..TRANSACTIONS_PER_KILL_MAX {
         if is_over.get() || client.is_closed() {
             break;
         }
         tokio::time::sleep(Duration::from_millis(random.random_range(0..15))).await;
-        let sql = transaction(&mut random);
+        let sql = transaction(&mut random, large_rows);
         match random.random_range(0..12) {
             0 => execute(&client, &format!("{sql} ROLLBACK")).await?,
             1 => commit_invisibly(&client, &sql, Duration::from_millis(random.random_range(10..80))).await?,
@@ -73,10 +73,10 @@ async fn try_execute(client: &Client, sql: &str) -> Result<bool> {
 }
 
 /// A transaction without its last statement.
-fn transaction(random: &mut StdRng) -> String {
+fn transaction(random: &mut StdRng, large_rows: u32) -> String {
     let mut sql = "BEGIN;".to_owned();
     for _ in 0..random.random_range(1..=4) {
-        let statement = statement(random);
+        let statement = statement(random, large_rows);
         sql += &match random.random_range(0..12) {
             0 => format!(" SAVEPOINT s; {statement}; ROLLBACK TO s;"),
             1 => format!(" SAVEPOINT s; {statement}; RELEASE s;"),
@@ -87,7 +87,7 @@ fn transaction(random: &mut StdRng) -> String {
     sql
 }
 
-fn statement(random: &mut StdRng) -> String {
+fn statement(random: &mut StdRng, large_rows: u32) -> String {
     let table = table(random);
     let (id, other, amount) = (random.random_range(0..KEYS), random.random_range(0..KEYS), random.random::<u16>());
     // Seventy repetitions are stored out of line, so an update that leaves them alone does not send them.
@@ -103,7 +103,7 @@ fn statement(random: &mut StdRng) -> String {
     let update = |change: &str, rows: &str| format!("UPDATE {table} SET version = DEFAULT, {change} WHERE id {rows}");
     match random.random_range(0..400) {
         0 => format!("TRUNCATE {table}; {}", insert(id / 2, KEYS / 2, &body)),
-        1 => format!("{}; DELETE FROM {table} WHERE id >= {KEYS}", insert(KEYS, 300, "NULL")),
+        1 => format!("{}; DELETE FROM {table} WHERE id >= {KEYS}", insert(KEYS, large_rows, "NULL")),
         2..80 => insert(id, 2, &body),
         80..130 => format!("DELETE FROM {table} WHERE id = {id}"),
         130..210 => {
