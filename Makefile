@@ -8,7 +8,7 @@ with = tests/peers/with.sh $(1) --
 with-if-asked = $(if $(filter-out 0 no false,$(PEERS)),$(call with,$(1)))
 
 .DEFAULT_GOAL := help
-.PHONY: help demo build test test-needs test-portable lint lint-text soak format bench bench-cdc bench-capture bench-tracing backlog build-bench kubernetes simulate fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances schema-registry mirror bench-features
+.PHONY: help demo build test test-needs test-portable lint lint-text soak format bench bench-cdc bench-capture bench-tracing backlog build-bench kubernetes simulate fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances schema-registry mirror bench-features
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:[^#]*## /\t/' | expand -t 18
@@ -139,6 +139,19 @@ cdc-on-kafka: ## Run the connector's crash tests with Apache Kafka as the broker
 from-debezium: ## Migrate from a running Debezium to pillion and back, under load
 	@test -n "$(PILLION)" || $(CARGO) build --package pillion
 	$(call with,debezium) python3 tests/debezium/run.py $(or $(PILLION),$(BUILD)/debug/pillion)
+
+capture-differential: ## Run the same SQL through Debezium and pillion, and compare the records; RECORD=1 replaces the recording; ON_KAFKA=1
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	python3 tests/capture/run.py $(or $(PILLION),$(BUILD)/debug/pillion) $(if $(filter-out 0 no false,$(RECORD)),--record,--live) \
+		$(if $(filter-out 0 no false,$(ON_KAFKA)),--kafka)
+
+capture-takeover: ## Take over the file and slot of a Debezium connector that captures tables, under load
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	python3 tests/capture/takeover.py $(or $(PILLION),$(BUILD)/debug/pillion)
+
+capture-kills: ## Kill a table connector amid random writes, DDL and snapshots, and check its topics; KILLS=1000, SEED=0
+	$(CARGO) build --package pillion --package pillion-tests --bins
+	KILLS="$(or $(KILLS),1000)" SEED="$(SEED)" $(CARGO) test --package pillion-tests --test crashes -- --nocapture seeded_tables
 
 broker-away: ## Test a one-hour broker outage while rows are written; MINUTES=n
 	$(CARGO) build --package pillion --package pillion-tests --bins

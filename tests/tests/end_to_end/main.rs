@@ -19,6 +19,7 @@ mod console;
 mod console_limits;
 mod consumed;
 mod debezium_files;
+mod debezium_records;
 mod demo;
 mod input_files;
 mod kills;
