@@ -89,12 +89,13 @@ function capturedTables(connector) {
     { title: "Snapshot", text: (one) => snapshotText(one.snapshot) },
   ], { key: (one) => one.table, label: "Captured tables", empty: "Tables are listed once the connector streams, if you may describe their topics." });
   const more = h("p", { class: "more" });
-  const element = h("section", { hidden: true }, h("h2", {}, "Captured tables"), table.element, more);
+  const element = h("section", { class: "captured", hidden: true }, h("h2", {}, "Captured tables"), table.element, more);
   async function update() {
     const { total, tables } = await fetchJson("api/captured-tables", { connector, limit: TABLES_SHOWN });
     element.hidden = false;
     table.update(tables);
-    setText(more, total > tables.length ? `Showing ${count(tables.length)} of ${several(total, "table")}.` : "");
+    more.hidden = total <= tables.length;
+    setText(more, `Showing ${count(tables.length)} of ${several(total, "table")}.`);
   }
   return { element, update };
 }
@@ -137,6 +138,6 @@ function sections(seen) {
     : h("p", { class: "notice bad" }, `Replication slot ${seen.slotName} does not exist. ${seen.capture === "tables" ? "Run pillion doctor for the fix." : "Run pillion outbox init."}`);
   const tables = health.tables.length
     ? facts(health.tables.map((table) => [table.name, `${table.rows == null ? "no row estimate yet" : `about ${several(table.rows, "row")}`}, ${bytes(table.bytes)}`]))
-    : h("p", { class: "empty" }, "None of the configured tables exists.");
-  return [source, section(health.polling ? "Polling" : "Replication slot", slot), section("Tables", tables)];
+    : h("p", { class: "empty" }, "None of the outbox tables exists.");
+  return [source, section(health.polling ? "Polling" : "Replication slot", slot), ...(seen.capture === "tables" ? [] : [section("Tables", tables)])];
 }

@@ -29,6 +29,8 @@ pub(super) async fn list(State(api): State<Api>) -> Json<Value> {
 pub(super) async fn describe(State(api): State<Api>, Query(asked): Query<Asked>) -> Result<Json<Value>, ApiError> {
     let connector = find(&api, &asked.name)?;
     let mut document = summary(&connector);
+    // Captured tables are listed by `/api/captured-tables`, which is paged and applies the ACLs.
+    let is_outbox = !connector.config.capture.is_enabled();
     let health = match outbox::health(&connector.config).await {
         Ok(health) => json!({
             "serverLsn": health.server.to_string(),
@@ -36,7 +38,7 @@ pub(super) async fn describe(State(api): State<Api>, Query(asked): Query<Asked>)
             "polling": health.polling.as_ref().map(|polling| json!({
                 "holder": polling.holder, "rowsWaiting": polling.rows_waiting,
             })),
-            "tables": health.tables.iter().map(table).collect::<Vec<_>>(),
+            "tables": health.tables.iter().filter(|_| is_outbox).map(table).collect::<Vec<_>>(),
             "deadLetters": health.cluster.as_ref().ok().map(|cluster| cluster.dead_letters),
             "clusterError": health.cluster.as_ref().err().map(|error| redact::text(error)),
         }),
