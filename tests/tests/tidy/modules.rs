@@ -77,6 +77,7 @@ const ORDERS: &[Order] = &[
             "coverage",
             "holder",
             "row_time",
+            "outbox_only",
         ],
     },
     Order {
