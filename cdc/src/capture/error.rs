@@ -20,7 +20,7 @@ pub(crate) enum LayoutError {
     #[error("`{pattern}` in {option} matches no column of a captured table. Entries have the form schema.table.column")]
     UnusedPattern { option: String, pattern: String },
     #[error(
-        "{column} is neither masked nor excluded, but may be the same column as {former}, which is. Match both names with one entry of the mask or of column.exclude.list, in the form schema.table.(old|new)"
+        "{column} is neither masked nor excluded, but may be the same column as {former}, which is. Match both names with one entry of the mask or of column.exclude.list, in the form schema.table.(old|new). To publish the column, remove or reword the entry for {former}"
     )]
     RenamedSecret { column: String, former: String },
     #[error(

@@ -29,6 +29,7 @@ mod tests;
 
 pub(crate) use change::{Change, Rows};
 pub(crate) use context::CONTEXT_PREFIX;
+pub(crate) use history::SelectedColumns;
 pub(crate) use layout::{Layout, Reselect, Table, default_key, describe};
 pub use options::CaptureOptions;
 pub(crate) use records::Capture;

@@ -426,3 +426,28 @@ async fn a_promoted_standby_continues_the_stream() -> Result<()> {
     assert_eq!(setup.recorder.progress().unwrap().timeline, 2);
     Ok(())
 }
+
+#[tokio::test]
+async fn a_hidden_column_that_is_renamed_stays_hidden_after_a_restart() -> Result<()> {
+    // The mask still matches a column after the rename, so only the stored progress can reveal it.
+    let tables = "create table items (id int primary key, secret text, old_secret text)";
+    for (option, is_renamed_while_running) in [("column.exclude.list", true), ("column.mask.with.3.chars", false)] {
+        let setup = Setup::new(tables, Rules::default()).await?;
+        let hidden = [(option, ".*secret")];
+        setup.finish(setup.start(&hidden).await, 1).await?;
+        let running = if is_renamed_while_running { Some(setup.start(&hidden).await) } else { None };
+        setup.run(&["alter table items rename secret to note", "insert into items values (2, 'clear text')"]).await?;
+        if let Some(running) = running {
+            until("the connector to stop", || running.task.is_finished()).await;
+        }
+        // Each start has a new configuration, as a new process has.
+        for _ in 0..2 {
+            let error = halt(setup.config(&hidden), &setup.recorder).await?;
+            assert!(error.contains("public.items.note is neither masked nor excluded"), "{error}");
+        }
+        let records = setup.finish(setup.start(&[(option, ".*(secret|note)")]).await, 3).await?;
+        assert_eq!(records, ["items c 1", "items c 2", "items c 3"]);
+        assert!(!json!(setup.values("items")).to_string().contains("clear text"));
+    }
+    Ok(())
+}

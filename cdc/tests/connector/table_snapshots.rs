@@ -347,6 +347,25 @@ async fn row_security_blocks_a_snapshot_until_it_hides_nothing() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_table_is_snapshotted_into_its_new_topic() -> Result<()> {
+    let server = Server::start().await?;
+    let statements = "create table items (id int primary key); insert into items values (1)";
+    server.connect().await?.batch_execute(statements).await?;
+    let recorder = Recorder::default();
+    for (option, topic) in [
+        (("topic.prefix", "pillion"), "pillion.public.items"),
+        (("topic.delimiter", "_"), "pillion_public_items"),
+        (("topic.prefix", "shop"), "shop.public.items"),
+    ] {
+        let running = start(capturing(&server.url(), "items", &[option]), &recorder);
+        until(topic, || recorder.events().iter().any(|event| &*event.topic == topic)).await;
+        running.stop().await?;
+    }
+    assert_eq!(recorder.events().len(), 3);
+    Ok(())
+}
+
+#[tokio::test]
 async fn initial_only_publishes_no_changes_after_the_snapshot() -> Result<()> {
     let server = Server::start().await?;
     let client = server.connect().await?;

@@ -30,6 +30,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::capture::SelectedColumns;
 use crate::catalog::{CapturedTable, UniqueIndex};
 use crate::postgres::TableName;
 use crate::postgres::pgoutput::{Cell, Change, Column};
@@ -250,6 +251,11 @@ impl Snapshotter {
     /// The encoded state, if it has changed. It has to be part of the next commit.
     pub(crate) fn take_state(&mut self) -> Option<String> {
         self.state.take_encoded()
+    }
+
+    /// Sets the columns that are stored with the snapshots' state.
+    pub(crate) fn set_selected_columns(&mut self, columns: SelectedColumns) {
+        self.state.set_selected_columns(columns);
     }
 
     pub(crate) fn take_notices(&mut self) -> Vec<(TableName, Notice)> {

@@ -6,7 +6,9 @@ use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
 
 use super::window::{self, column_indexes};
+use crate::capture::{CaptureOptions, SelectedColumns};
 use crate::catalog::CapturedTable;
+use crate::postgres::TableName;
 use crate::postgres::pgoutput::{Cell, Change, Column};
 
 /// The limits on the encoded size of one key, of a table's moved keys, and of all requests.
@@ -22,6 +24,11 @@ pub(crate) struct State {
     /// For each captured table by OID, a hash of everything whose change calls for a new snapshot.
     versions: BTreeMap<u32, u32>,
     jobs: BTreeMap<u32, Job>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    selected_columns: SelectedColumns,
+    /// The part that all topic names share. Under another one, every table has a new and empty topic.
+    #[serde(skip)]
+    topic_stem: String,
     #[serde(skip)]
     is_stored: bool,
 }
@@ -76,14 +83,29 @@ impl State {
         serde_json::from_str(text).ok()
     }
 
+    /// Makes the tables' versions depend on the topics that `options` give them.
+    pub(crate) fn for_topics(self, options: &CaptureOptions) -> State {
+        State { topic_stem: options.topic(&TableName { schema: String::new(), name: String::new() }), ..self }
+    }
+
     /// The encoded state, unless it is the same as at the previous call.
     pub(super) fn take_encoded(&mut self) -> Option<String> {
         (!std::mem::replace(&mut self.is_stored, true)).then(|| serde_json::to_string(self).ok())?
     }
 
+    pub(crate) fn selected_columns(&self) -> &SelectedColumns {
+        &self.selected_columns
+    }
+
+    pub(super) fn set_selected_columns(&mut self, columns: SelectedColumns) {
+        self.is_stored &= self.selected_columns == columns;
+        self.selected_columns = columns;
+    }
+
     /// Records a table, and returns whether it is new or its topic may have missed changes.
     pub(super) fn set_version(&mut self, table: &CapturedTable, is_initial_only: bool) -> bool {
-        let text = format!("{}\0{}\0{is_initial_only}", table.name.quoted(), table.publication_entry);
+        let text =
+            format!("{}\0{}\0{}\0{is_initial_only}", self.topic_stem, table.name.quoted(), table.publication_entry);
         let hash = Md5::digest(text);
         let version = u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]);
         let is_new = self.versions.insert(table.details.oid, version) != Some(version);

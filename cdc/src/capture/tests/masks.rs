@@ -114,3 +114,22 @@ fn a_dead_letter_is_masked_and_bounded() {
     assert_eq!((text(&record.key), header(&record, "id")), (r#"{"id":1}"#, Some("0/100:3:0")));
     assert_eq!(crate::outbox::DeadLetter::read(record.value.as_deref().unwrap()).unwrap().table, "public.customers");
 }
+
+#[test]
+fn stored_columns_stay_secret_until_their_own_entry_is_edited() {
+    let (then, now) = ([table("id:int4! ssn:text note:text")], [table("id:int4! tax:text note:text")]);
+    let mut stored = options(r"column.exclude.list=.*\.ssn").selected_columns(&then);
+    let restart = |entries: &str, stored: &SelectedColumns| {
+        let options = options(&format!("column.exclude.list={entries}"));
+        options.restore_selected_columns(stored);
+        (options.check_tables(&now), options.selected_columns(&now))
+    };
+    for entries in [r".*\.ssn", r".*\.note,.*\.ssn", r".*\.ssn"] {
+        let errors;
+        (errors, stored) = restart(entries, &stored);
+        assert!(matches!(&errors[..], [LayoutError::RenamedSecret { column, .. }] if column == "public.customers.tax"));
+    }
+    for entries in [r".*\.(ssn|tax)", r".*\.ssn,.*\.tax", ""] {
+        assert_eq!(restart(entries, &stored).0, [], "{entries}");
+    }
+}

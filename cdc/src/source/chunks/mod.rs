@@ -11,6 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::ReplicationError;
+use crate::capture::SelectedColumns;
 pub(crate) use crate::capture::snapshot::Chunk;
 use crate::capture::snapshot::{Notice, REQUEST_PREFIX, Read, Request, Snapshotter, State};
 use crate::catalog::CapturedTables;
@@ -58,8 +59,12 @@ impl Snapshots {
                 "the slot was taken over, so existing rows are not published. Use `pillion cdc snapshot` if the previous connector had not finished its snapshot"
             );
         }
-        let snapshotter =
-            Snapshotter::new(options, stored.unwrap_or_default(), &tables.borrow_and_update(), is_taken_over);
+        let snapshotter = Snapshotter::new(
+            options,
+            stored.unwrap_or_default().for_topics(&config.capture),
+            &tables.borrow_and_update(),
+            is_taken_over,
+        );
         let nonce = format!("{:032x}:", rand::random::<u128>());
         let ((reads, orders), (results, outcomes)) = (mpsc::channel(1), mpsc::channel(2));
         let mut task = JoinSet::new();
@@ -124,6 +129,11 @@ impl Snapshots {
     /// The state for the progress record, if it has changed. It must be part of the next commit.
     pub(crate) fn take_state(&mut self) -> Option<String> {
         self.snapshotter.take_state()
+    }
+
+    /// Sets the columns that are stored with the snapshots' state.
+    pub(crate) fn set_selected_columns(&mut self, columns: SelectedColumns) {
+        self.snapshotter.set_selected_columns(columns);
     }
 
     fn watermark(&mut self, content: &[u8]) -> Option<Chunk> {

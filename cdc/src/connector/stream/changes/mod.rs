@@ -16,6 +16,7 @@ use tokio::sync::watch;
 
 use super::reader::Reader;
 use super::writer::Writer;
+use crate::capture::snapshot::State;
 use crate::capture::{CONTEXT_PREFIX, Transaction, default_key};
 use crate::catalog::{CapturedTable, CapturedTables};
 use crate::config::ConnectorConfig;
@@ -67,6 +68,13 @@ impl<'a> ChangeHandler<'a> {
         let (url, tables) =
             (reader.session().url().unwrap_or(&config.postgres).clone(), reader.session().captured_tables());
         let state = writer.sent().table_state().filter(|state| !state.is_empty());
+        if state
+            .and_then(State::decode)
+            .is_some_and(|state| config.capture.restore_selected_columns(state.selected_columns()))
+            && let Some(error) = config.capture.check_tables(&tables.borrow()).into_iter().next()
+        {
+            return Err(Ended::Fatal(ConnectorError::other(error)));
+        }
         // Debezium has snapshotted the tables. After the other two settings, changes may be missing from the topics.
         let is_taken_over = config.slot_start_lsn.is_some() && !config.adopt_slot && !config.accept_timeline;
         let snapshots = Snapshots::start(config, &url, state, is_taken_over && state.is_none(), tables.clone());
@@ -81,7 +89,6 @@ impl<'a> ChangeHandler<'a> {
             previous_commit: (writer.sent().commit_lsn > Lsn::ZERO).then_some(slot),
         };
         handler.check_tables(writer).await?;
-        handler.store_state(writer);
         Ok(handler)
     }
 
@@ -249,10 +256,11 @@ impl<'a> ChangeHandler<'a> {
         self.snapshots.take_state().map(|state| writer.set_table_state(&state)).is_some()
     }
 
-    /// Lists the captured tables in the status, and checks that their topics accept their records.
+    /// Lists the captured tables in the status, stores their selected columns, and checks that their topics accept their records.
     async fn check_tables<P: Publisher>(&mut self, writer: &mut Writer<'_, P>) -> Result<(), Ended> {
         let (tables, status) = (self.tables.borrow_and_update().clone(), &self.config.status);
         self.relations.refresh(&tables);
+        self.snapshots.set_selected_columns(self.config.capture.selected_columns(&tables));
         status.retain_tables(|name| tables.iter().any(|table| table.name == *name));
         for table in tables.iter() {
             let topic = self.config.capture.topic(&table.name);
@@ -266,6 +274,7 @@ impl<'a> ChangeHandler<'a> {
                 return Err(Ended::Fatal(ConnectorError::other(reason)));
             }
         }
+        self.store_state(writer);
         Ok(())
     }
 }
