@@ -10,6 +10,7 @@ use super::column::Column;
 use super::envelope::Templates;
 use super::error::LayoutError;
 use super::options::{CaptureOptions, qualified};
+use super::rewind::rewind;
 use super::template::Subject;
 use crate::catalog::{CapturedTable, ColumnDetails, Identity, TableDetails};
 use crate::postgres::TableName;
@@ -38,6 +39,8 @@ pub(crate) struct Layout {
     pub(super) columns: Vec<Column>,
     /// The indexes of the key's columns, in the key's order.
     pub(super) key: Vec<usize>,
+    /// A key column that the description lacks. The key is then empty, and changes follow `on.error`.
+    pub(super) missing_key: Option<String>,
     pub(super) templates: Templates,
 }
 
@@ -62,9 +65,14 @@ pub(super) struct Event<'a> {
 
 impl Layout {
     pub(super) fn new(options: &Arc<CaptureOptions>, database: &str, table: &Table<'_>) -> Result<Layout, LayoutError> {
-        let Table { name, relation, details } = *table;
-        check_renames(options, table)?;
-        let key = key_indexes(options, table)?;
+        let (Table { name, relation, .. }, details) = (*table, rewind(table));
+        let (key, missing_key) = match (
+            check_renames(options, table, &details)?,
+            key_indexes(options, &Table { details: &details, ..*table }),
+        ) {
+            (Some(column), _) | (None, Err(column)) => (Vec::new(), Some(column)),
+            (None, Ok(key)) => (key, None),
+        };
         let mut columns = Vec::with_capacity(relation.key_flags.len());
         for (index, (column, is_flagged)) in relation.relation.columns.iter().zip(&relation.key_flags).enumerate() {
             let mut known = details.column(&column.name).cloned();
@@ -86,7 +94,8 @@ impl Layout {
             name: name.clone(),
             collection: format!("{}.{}", name.schema, name.name).into(),
             relation: relation.clone(),
-            details: details.clone(),
+            details,
+            missing_key,
             topic: topic.into(),
             columns,
             key,
@@ -162,24 +171,31 @@ impl Layout {
     }
 }
 
-/// Refuses a table in which a rename may have taken a column out of a mask, the exclude list or the key.
-fn check_renames(options: &CaptureOptions, table: &Table<'_>) -> Result<(), LayoutError> {
+/// Refuses a table in which a rename may have taken a column out of a mask or the exclude list. Returns a column of
+/// `message.key.columns` that the description lacks. `earlier` are the table's rewound details.
+fn check_renames(
+    options: &CaptureOptions,
+    table: &Table<'_>,
+    earlier: &TableDetails,
+) -> Result<Option<String>, LayoutError> {
     let is_secret = |column: &str| options.masks.rule(column).is_some() || options.columns.excludes(column);
     let is_key = |column: &str| options.key_patterns.iter().any(|pattern| pattern.matches(column));
     let names = options.history.observe(table.name, table.details, |column| is_secret(column) || is_key(column));
     let described = table.relation.relation.columns.iter().map(|column| qualified(table.name, &column.name));
-    let described: Vec<String> = described.collect();
+    let mut described: Vec<String> = described.collect();
     if let Some((column, former)) = names.exposed(&described, is_secret) {
         return Err(LayoutError::RenamedSecret { column: column.to_owned(), former: former.to_owned() });
     }
-    match names.missing(&described, is_key) {
-        Some(column) => Err(LayoutError::MissingKey { table: table.name.clone(), column: column.to_owned() }),
-        None => Ok(()),
+    for (now, then) in table.details.columns.iter().zip(&earlier.columns) {
+        if now.name != then.name && is_key(&qualified(table.name, &then.name)) {
+            described.push(qualified(table.name, &now.name));
+        }
     }
+    Ok(names.missing(&described, is_key).map(str::to_owned))
 }
 
-/// The indexes of the key's columns in the described relation.
-fn key_indexes(options: &CaptureOptions, table: &Table<'_>) -> Result<Vec<usize>, LayoutError> {
+/// The indexes of the key's columns in the described relation, or the name of one that it lacks.
+fn key_indexes(options: &CaptureOptions, table: &Table<'_>) -> Result<Vec<usize>, String> {
     let Table { name, relation, details } = *table;
     let columns: Vec<&str> = relation.relation.columns.iter().map(|column| column.name.as_str()).collect();
     let mut default = default_key(details).to_vec();
@@ -195,10 +211,7 @@ fn key_indexes(options: &CaptureOptions, table: &Table<'_>) -> Result<Vec<usize>
         flagged.sort_by_key(|column| default.iter().position(|known| known == column).unwrap_or(usize::MAX));
         default = flagged;
     }
-    let index = |key: &String| {
-        let missing = || LayoutError::MissingKey { table: name.clone(), column: qualified(name, key) };
-        columns.iter().position(|column| column == key).ok_or_else(missing)
-    };
+    let index = |key: &String| columns.iter().position(|column| column == key).ok_or_else(|| qualified(name, key));
     options.key_columns(name, &columns, &default).iter().map(index).collect()
 }
 
@@ -233,7 +246,10 @@ impl CaptureOptions {
         let (options, mut errors, mut topics) = (Arc::new(self.clone()), Vec::new(), BTreeMap::new());
         for table in tables {
             let described = Table { name: &table.name, relation: &describe(table), details: &table.details };
-            errors.extend(Layout::new(&options, "", &described).err());
+            let missing = |column| LayoutError::MissingKey { table: table.name.clone(), column };
+            errors.extend(
+                Layout::new(&options, "", &described).map_or_else(Some, |layout| layout.missing_key.map(missing)),
+            );
             let topic = self.topic(&table.name);
             if let Some(other) = topics.insert(topic.clone(), &table.name).filter(|other| **other != table.name) {
                 errors.push(LayoutError::SharedTopic(other.clone(), table.name.clone(), topic));

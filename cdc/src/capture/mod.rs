@@ -18,6 +18,7 @@ mod notices;
 mod options;
 mod patterns;
 mod records;
+mod rewind;
 pub(crate) mod schema;
 pub(crate) mod snapshot;
 mod template;

@@ -120,6 +120,9 @@ fn check_rows(layout: &Layout, rows: Rows<'_>) -> Result<(), ChangeError> {
     if let Some(image) = rows.images().into_iter().flatten().find(|image| image.cells.len() != expected) {
         return Err(ChangeError::ColumnCount { expected, found: image.cells.len() });
     }
+    if let Some(column) = layout.missing_key.as_ref().filter(|_| !matches!(rows, Rows::Truncate { .. })) {
+        return Err(ChangeError::UnknownKey(column.clone()));
+    }
     let has_old_key = matches!(rows, Rows::Update { .. } | Rows::Delete(_));
     match layout.key.iter().find(|index| has_old_key && !layout.relation.key_flags[**index]) {
         Some(index) => Err(ChangeError::KeyNotInIdentity(layout.columns[*index].name.clone())),

@@ -32,6 +32,8 @@ pub(crate) struct RelationQuery {
     pub(crate) oid: u32,
     pub(crate) name: TableName,
     pub(crate) columns: Vec<Column>,
+    /// Whether it had the default replica identity, but no primary key to serve as that.
+    pub(crate) is_keyless: bool,
     /// The transaction of its first change since the description.
     pub(crate) transaction_id: u32,
 }

@@ -44,6 +44,22 @@ const LINEAGE: &str = "with recursive up (oid) as (
     from up join pg_class c on c.oid = up.oid join pg_namespace n on n.oid = c.relnamespace
     join pg_attribute created on created.attrelid = c.oid and created.attnum = -1";
 
+/// Those of the tables `$1` that a relation with the columns `$2` may have descended from. A child has all columns of its
+/// parent, and a partition has no others, and also has the primary key. What was altered in the part of the WAL that the
+/// slot `$3` still holds proves nothing. `$4` is whether the relation had no primary key.
+const PARENTS: &str = "select c.oid from pg_class c
+    join pg_attribute created on created.attrelid = c.oid and created.attnum = -1
+    join pg_replication_slots s on s.slot_name = $3,
+    lateral (select attisdropped or attgenerated <> '' as is_unsent, $2::jsonb ? attname::text
+            or (not a.xmin = created.xmin and age(a.xmin) between 0 and age(s.catalog_xmin)) as fits
+        from pg_attribute a where attrelid = c.oid and attnum > 0) a
+    where c.oid in (select unnest($1::oid[])) and not (c.relkind = 'p' and $4::bool and exists (
+        select from pg_index i where indrelid = c.oid and indisprimary and indimmediate and indisvalid
+            and (i.xmin = created.xmin or age(i.xmin) > age(s.catalog_xmin))))
+    group by c.oid, c.relkind
+    having bool_and(fits or is_unsent)
+        and (c.relkind <> 'p' or count(*) filter (where fits) >= jsonb_array_length($2::jsonb))";
+
 /// What the catalogs show of a relation and its ancestors.
 #[derive(Default)]
 struct Lineage {
@@ -84,12 +100,15 @@ struct Owner {
 }
 
 type Exclusion = Box<dyn Fn(&TableName) -> bool + Send + Sync>;
+/// Whether a table's column is masked or excluded.
+type Hiding = Box<dyn Fn(&TableName, &str) -> bool + Send + Sync>;
 
 /// The selected tables, and the relations that have belonged to them since the connector started.
 pub(crate) struct TableTracker {
     source: Source,
     selector: Selector,
     is_excluded: Exclusion,
+    hides: Hiding,
     tables: TableSet,
     version: String,
     /// `tables` reflects every transaction before this one.
@@ -100,9 +119,19 @@ pub(crate) struct TableTracker {
 }
 
 impl TableTracker {
-    pub(crate) fn new(source: Source, is_excluded: Exclusion) -> TableTracker {
+    pub(crate) fn new(source: Source, is_excluded: Exclusion, hides: Hiding) -> TableTracker {
         let (selector, (version, horizon, owners, ignored)) = (Selector::new(&source.tables), Default::default());
-        TableTracker { source, selector, is_excluded, tables: TableSet::empty(), version, horizon, owners, ignored }
+        TableTracker {
+            source,
+            selector,
+            is_excluded,
+            hides,
+            tables: TableSet::empty(),
+            version,
+            horizon,
+            owners,
+            ignored,
+        }
     }
 
     pub(crate) fn tables(&self) -> &TableSet {
@@ -195,17 +224,6 @@ impl TableTracker {
     ) -> Result<Result<Owner, Lookup>, ControlError> {
         let lineage = Lineage::load(client, &self.source, relation).await?;
         let (name, remembered) = (&relation.name, self.owners.get(&relation.oid));
-        // The partitioned tables that it may have left, and of those the one whose name fits best.
-        let is_via_root = self.tables.catalog.publication.as_ref().is_some_and(|publication| publication.is_via_root);
-        let may_be_parent = |table: &&OutboxTable| match table.root() {
-            root if root.is_partitioned => !is_via_root && lineage.may_have_moved(),
-            root => root.has_children && lineage.may_have_moved(),
-        };
-        let parents: Vec<&OutboxTable> = self.lookalikes(relation).filter(may_be_parent).collect();
-        let named =
-            parents.iter().filter(|table| table.root().is_partitioned && name.name.starts_with(&table.name().name));
-        let named = named.max_by_key(|table| (table.name().name.len(), table.name().schema == name.schema));
-
         let is_selected = self.selects(name);
         let was_owned = match remembered {
             None => false,
@@ -220,21 +238,34 @@ impl TableTracker {
         if let Some(owner) = remembered.filter(|_| was_owned) {
             return Ok(Ok(owner.clone()));
         }
-        if let Some(parent) = named.filter(|_| is_selected || lineage.names.len() == 1) {
-            return Ok(Ok(self.owner(parent)));
-        }
+        // Only `owners` knows a former parent: a staging table may have the name and the columns of a partition.
+        let parents =
+            if lineage.may_have_moved() { self.possible_parents(client, relation).await? } else { Vec::new() };
         if is_selected {
+            for parent in &parents {
+                let is_exposed = |column: &&String| (self.hides)(parent, column) && !(self.hides)(name, column);
+                if let Some(column) = relation.columns.iter().map(|column| &column.name).find(is_exposed) {
+                    return Ok(Err(Lookup::Unknown(format!(
+                        "table {name} may have been part of {parent}, where column {column} is masked or excluded. Extend that option to {name}, or add the table to table.exclude.list"
+                    ))));
+                }
+                tracing::warn!(table = %name, %parent, "a dropped or detached table may have been part of a captured table; its changes go to a topic of its own");
+            }
             let details = TableDetails::load(client, relation.oid).await?;
             let details = details.unwrap_or_else(|| TableDetails::named(relation.oid, name.clone()));
             return Ok(Ok(Owner { name: name.clone(), details: Arc::new(details) }));
         }
         let may_be_renamed = lineage.was_renamed || lineage.names.is_empty();
+        let successors = self.lookalikes(relation);
+        let successors: Vec<_> = successors
+            .filter(|table| !relation.is_keyless || self.tables.details(table.root()).primary_key.is_empty())
+            .collect();
         let is_suspect = !parents.is_empty()
             || (lineage.was_renamed && lineage.is_listed)
-            || (may_be_renamed && named_since(client, self.lookalikes(relation).collect::<Vec<_>>(), relation).await?);
+            || (may_be_renamed && named_since(client, successors, relation).await?);
         if is_suspect && remembered.is_none() && !(self.is_excluded)(name) {
             return Ok(Err(Lookup::Unknown(format!(
-                "table {name} was renamed, detached or dropped, and the system catalogs no longer show whether it was captured. To publish its changes, add it to an entry of table.include.list, as in public\\.(orders|orders_2025). To ignore them, add it to table.exclude.list"
+                "table {name} was renamed, detached or dropped, and the system catalogs no longer show whether it was captured. To publish its changes to a topic of its own, add it to an entry of table.include.list, as in public\\.(orders|orders_2025). To ignore them, add it to table.exclude.list"
             ))));
         }
         let is_notable = remembered.is_some() || lineage.is_listed || self.lookalikes(relation).next().is_some();
@@ -248,6 +279,24 @@ impl TableTracker {
         Ok(Err(Lookup::NotCaptured))
     }
 
+    /// The selected tables of which the relation may have been a partition or child.
+    async fn possible_parents(
+        &self,
+        client: &Client,
+        relation: &RelationQuery,
+    ) -> Result<Vec<TableName>, ControlError> {
+        let catalog = &self.tables.catalog;
+        let is_via_root = catalog.publication.as_ref().is_some_and(|publication| publication.is_via_root);
+        let roots = catalog.tables.iter().map(OutboxTable::root);
+        let roots = roots.filter(|root| if root.is_partitioned { !is_via_root } else { root.has_children });
+        let oids = array(roots.map(|root| root.oid));
+        let columns = serde_json::Value::from_iter(relation.columns.iter().map(|column| &*column.name)).to_string();
+        let rows =
+            client.query(PARENTS, &[&oids, &columns, &self.source.slot, &relation.is_keyless.to_string()]).await?;
+        let oids: Vec<u32> = rows.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?;
+        Ok(oids.iter().filter_map(|oid| self.tables.table(*oid)).map(|table| self.tables.name(table).clone()).collect())
+    }
+
     fn owner(&self, table: &OutboxTable) -> Owner {
         Owner { name: self.tables.name(table).clone(), details: Arc::clone(self.tables.details(table.root())) }
     }
@@ -256,7 +305,7 @@ impl TableTracker {
         self.selector.matches(name) && !(self.is_excluded)(name)
     }
 
-    /// The selected tables whose columns the relation has too. A partition or child has all of its parent's.
+    /// The selected tables whose leading columns the relation has too.
     fn lookalikes(&self, relation: &RelationQuery) -> impl Iterator<Item = &OutboxTable> {
         let has = |name: &str| relation.columns.iter().any(|column| column.name == name);
         self.tables.catalog.tables.iter().filter(move |table| {

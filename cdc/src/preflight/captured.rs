@@ -39,8 +39,9 @@ impl Problem {
 
 /// A tracker of the tables that `config` selects. It has read nothing yet.
 pub(crate) fn tracker(config: &ConnectorConfig) -> TableTracker {
-    let options = config.capture.clone();
-    TableTracker::new(config.source(), Box::new(move |table| options.excludes(table)))
+    let (lists, masks) = (config.capture.clone(), config.capture.clone());
+    let is_excluded = Box::new(move |table: &_| lists.excludes(table));
+    TableTracker::new(config.source(), is_excluded, Box::new(move |table, column| masks.hides(table, column)))
 }
 
 /// The tables that `config` selects now.
@@ -77,7 +78,8 @@ pub(crate) async fn check(
     for table in &tables.catalog.tables {
         let oid = table.root().oid;
         let identity = identity::problems(tables, table, &key(config, tables, table), version);
-        let refusals = [missing_from_stream(config, table), identity].concat();
+        let mut refusals = [missing_from_stream(config, table), identity].concat();
+        refusals.extend(identity::publishing_refusal(tables, table, &config.publication));
         // Publishing a refused table is no fix.
         let is_unpublished = refusals.is_empty() && tables.catalog.publication.is_some() && !table.is_published();
         for message in refusals {
@@ -212,6 +214,7 @@ pub(crate) async fn warnings(
         if let Some(filter) = table.members.iter().find_map(|member| member.published.as_ref()?.filter.as_ref()) {
             warnings.push(format!("the publication excludes the rows of table {name} that do not match {filter}"));
         }
+        warnings.extend(identity::new_partition_risk(tables, table).filter(|_| table.root().published.is_some()));
         let key = key(config, tables, table);
         if key.is_empty() {
             warnings.push(format!(

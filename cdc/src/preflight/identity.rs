@@ -51,6 +51,35 @@ pub(super) fn problems(tables: &TableSet, table: &OutboxTable, key: &[String], v
     problems
 }
 
+/// The risk of publishing a partitioned table whose new partitions have no identity. They inherit only a primary key.
+pub(super) fn new_partition_risk(tables: &TableSet, table: &OutboxTable) -> Option<String> {
+    let (root, publication) = (tables.details(table.root()), tables.catalog.publication.as_ref());
+    let has_key = root.unique_indexes.iter().any(|index| index.columns == root.primary_key && !index.is_deferrable);
+    let needs_identity =
+        publication.is_none_or(|publication| publication.publishes_updates || publication.publishes_deletes);
+    (table.root().is_partitioned && needs_identity && !has_key).then(|| {
+        format!(
+            "partitioned table {} has no primary key, or a deferrable one, so a new partition has no replica identity, and {REJECTS}. Add a primary key, or set REPLICA IDENTITY on each partition in the transaction that creates it",
+            table.name()
+        )
+    })
+}
+
+/// Why setup does not add a table with that risk to `publication`. Only the user can accept it.
+pub(super) fn publishing_refusal(tables: &TableSet, table: &OutboxTable, publication: &str) -> Option<String> {
+    let risk = new_partition_risk(tables, table).filter(|_| !table.is_published())?;
+    let (publication, table) = (identifier(publication), table.name().quoted());
+    let statement = match tables.catalog.publication {
+        Some(_) => format!("ALTER PUBLICATION {publication} ADD TABLE ONLY {table}"),
+        None => {
+            format!("CREATE PUBLICATION {publication} FOR TABLE ONLY {table} WITH (publish_via_partition_root = true)")
+        }
+    };
+    Some(format!(
+        "{risk}. In that case publish the table yourself, once its existing partitions have an identity: `{statement}`"
+    ))
+}
+
 /// What is wrong with the identity of one relation, which must contain the columns `required`.
 fn unusable(
     member: &Member,

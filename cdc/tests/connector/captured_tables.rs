@@ -206,15 +206,112 @@ async fn a_publication_of_all_tables_is_taken_over_unchanged_and_a_dropped_parti
     init(&config(&server, "orders")).await?;
     client.batch_execute("insert into other values (0); insert into orders values (1), (2), (3)").await?;
     client.batch_execute("alter table orders detach partition orders_2; drop table orders_3").await?;
+    client.batch_execute("alter table orders rename id to number; alter table orders add column note text").await?;
     let said = halt(config(&server, "orders"), &recorder).await?;
+    assert!(said.contains("public.orders_2") && said.contains("table.include.list"), "{said}");
+    client.batch_execute("alter table orders rename number to id").await?;
+    let said = halt(config(&server, "orders,orders_2"), &recorder).await?;
     assert!(said.contains("public.orders_3") && said.contains("table.include.list"), "{said}");
-    client.batch_execute("delete from orders_2; insert into orders_2 values (9)").await?;
     client
         .batch_execute("create table orders_4 partition of orders for values in (4); insert into orders values (4)")
         .await?;
-    let running = start(config(&server, r"public\.(orders|orders_3)"), &recorder);
-    assert_inserts(&recorder, &["public.orders:1", "public.orders:2", "public.orders:3", "public.orders:4"]).await;
+    let running = start(config(&server, r"public\.(orders|orders_2|orders_3)"), &recorder);
+    assert_inserts(&recorder, &["public.orders:1", "public.orders_2:2", "public.orders_3:3", "public.orders:4"]).await;
     assert_eq!(client.query_one(definition, &[]).await?.get::<_, String>(0), before);
+    Ok(running.stop().await?)
+}
+
+const ORDERS: &str = "create table orders (id int primary key, note text) partition by hash (id);
+    create table orders_0 partition of orders for values with (modulus 1, remainder 0);
+    create publication pillion_tables for all tables";
+
+#[tokio::test]
+async fn a_dropped_staging_table_gets_its_own_topic_unless_that_would_bypass_a_mask() -> Result<()> {
+    let (server, client, recorder) = database(ORDERS).await?;
+    let staging = "create table orders_stage (like orders including all); insert into orders_stage values (1);
+        insert into orders table orders_stage; delete from orders_stage; drop table orders_stage";
+    let config = config(&server, r"public\..*");
+    init(&config).await?;
+    client.batch_execute(staging).await?;
+    let said = halt(with(config.clone(), &[("column.mask.with.3.chars", "public.orders.note")]), &recorder).await?;
+    assert!(said.contains("Extend that option to public.orders_stage"), "{said}");
+    let running = start(config, &recorder);
+    client.batch_execute("insert into orders values (2)").await?;
+    assert_inserts(&recorder, &["public.orders_stage:1", "public.orders:1", "public.orders:2"]).await;
+    assert_eq!(recorder.events().iter().filter(|event| event.topic.ends_with(".orders")).count(), 2);
+    Ok(running.stop().await?)
+}
+
+#[tokio::test]
+async fn dropped_tables_that_cannot_have_been_partitions_are_ignored() -> Result<()> {
+    let (server, client, recorder) = database(ORDERS).await?;
+    let running = start(config(&server, "orders"), &recorder);
+    running.until_streaming().await;
+    for columns in ["id int", "id int primary key", "like orders", "like orders including all, extra int"] {
+        let scratch = format!("create table scratch ({columns}); insert into scratch values (9); drop table scratch");
+        client.batch_execute(&scratch).await?;
+    }
+    client.batch_execute("insert into orders values (1)").await?;
+    assert_inserts(&recorder, &["public.orders:1"]).await;
+    Ok(running.stop().await?)
+}
+
+#[tokio::test]
+async fn only_the_user_publishes_a_table_whose_new_partitions_would_have_no_identity() -> Result<()> {
+    let (server, client, recorder) = database("select").await?;
+    // The first statement creates the publication, and the second extends it.
+    for (table, key) in [("keyless", ""), ("deferred", "primary key deferrable")] {
+        client
+            .batch_execute(&format!(
+                "create table {table} (id int {key}) partition by list (id);
+                create table {table}_1 partition of {table} for values in (1);
+                alter table {table} replica identity full; alter table {table}_1 replica identity full"
+            ))
+            .await?;
+        let said = halt(config(&server, table), &recorder).await?;
+        assert!(said.contains("Add a primary key"), "{said}");
+        assert_eq!(outbox::apply_capture(&config(&server, table), &Setup::default()).await?.len(), 1);
+        assert!(!published(&client).await?.contains(&table.to_owned()));
+        client.batch_execute(said.split('`').nth(1).unwrap()).await?;
+        assert_says(&config(&server, table), Check::Tables, Verdict::Warning, "a new partition has no replica").await;
+    }
+    let running = start(config(&server, "keyless,deferred"), &recorder);
+    running.until_streaming().await;
+    client.batch_execute("insert into keyless values (1)").await?;
+    assert_inserts(&recorder, &["public.keyless:1"]).await;
+    Ok(running.stop().await?)
+}
+
+#[tokio::test]
+async fn a_change_from_before_a_new_key_has_its_earlier_key_or_follows_on_error() -> Result<()> {
+    let (server, client, recorder) = database("select").await?;
+    let (rename, add) = ("rename id to number", "add column number serial primary key");
+    let cases = [
+        ("renamed", "id int primary key, secret text", rename, r#"renamed {"id":1}"#),
+        ("chosen", "id int, secret text", rename, r#"chosen {"id":1}"#),
+        ("keyless", "id int", add, "keyless "),
+        ("indexed", "id int unique", add, r#"indexed {"id":1}"#),
+        ("replaced", "id int primary key", &format!("drop column id, {add}"), "dead-letter "),
+    ];
+    for (table, columns, ..) in cases {
+        client
+            .batch_execute(&format!("create table {table} ({columns}); alter table {table} replica identity full"))
+            .await?;
+    }
+    let options = [("message.key.columns", "public.chosen:(id|number)"), ("column.mask.with.3.chars", ".*secret")];
+    let config = || with(config(&server, r"public\..*"), &options);
+    init(&config()).await?;
+    for (table, _, change, _) in cases {
+        client.batch_execute(&format!("insert into {table} values (1); alter table {table} {change}")).await?;
+    }
+    let said = halt(config(), &recorder).await?;
+    assert!(said.contains("public.replaced.number") && said.contains("on.error=dead-letter"), "{said}");
+    let running = start(with(config(), &[("on.error", "dead-letter")]), &recorder);
+    until("the dead letter", || recorder.events().len() >= cases.len()).await;
+    for (event, (.., expected)) in recorder.events().iter().zip(cases) {
+        let key = String::from_utf8_lossy(event.key.as_deref().unwrap_or_default());
+        assert_eq!(format!("{} {key}", event.topic.rsplit('.').next().unwrap()), expected);
+    }
     Ok(running.stop().await?)
 }
 

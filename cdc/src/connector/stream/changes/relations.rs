@@ -9,7 +9,7 @@ use crate::config::ConnectorConfig;
 use crate::connector::error::{ConnectorError, Ended};
 use crate::connector::stream::reader::Reader;
 use crate::postgres::TableName;
-use crate::postgres::pgoutput::{DescribedRelation, Relation};
+use crate::postgres::pgoutput::{DescribedRelation, Relation, ReplicaIdentity};
 use crate::source::ReplicationSession;
 use crate::status::TableCounters;
 
@@ -194,7 +194,8 @@ async fn look_up(
 ) -> Result<Resolved, Ended> {
     let Relation { id: oid, schema, name, columns } = described.relation.clone();
     let name = TableName { schema, name };
-    let query = RelationQuery { oid, name: name.clone(), columns, transaction_id: reader.transaction_id() };
+    let is_keyless = described.replica_identity == ReplicaIdentity::Default && !described.key_flags.contains(&true);
+    let query = RelationQuery { oid, name: name.clone(), columns, is_keyless, transaction_id: reader.transaction_id() };
     Ok(match reader.look_up(query).await? {
         Lookup::Captured { name, details, is_partition } => {
             let target = Target::new(name, Arc::clone(described), details).counted(config);
