@@ -45,7 +45,10 @@ def has_finished_snapshots(connector):
 
 
 def topics(pillion, bootstrap):
-    return [topic["name"] for topic in json.loads(run([pillion, "topic", "list", "--all", "-J", "-b", bootstrap]))]
+    return [
+        topic["name"]
+        for topic in json.loads(run([pillion, "topic", "list", "--all", "-J", "--timeout=2m", "-b", bootstrap]))
+    ]
 
 
 def consume(pillion, bootstrap, names):
@@ -56,7 +59,9 @@ def consume(pillion, bootstrap, names):
             return bytes.fromhex(line[name]["hex"])
         return None if line[name] is None else line[name].encode()
 
-    output = run([pillion, "consume", "--read-committed", "--exit-at-end", "--json", "-b", bootstrap, *names])
+    output = run(
+        [pillion, "consume", "--read-committed", "--exit-at-end", "--json", "--timeout=2m", "-b", bootstrap, *names]
+    )
     return [
         {
             "topic": line["topic"],
