@@ -60,7 +60,7 @@ pub async fn request_snapshot(
         return refused(format!("the database has no replication slot {slot}. Name the connector's slot with --slot"));
     }
     let mut message = Request { slot: slot.clone(), table: table.to_string(), ..Request::default() };
-    let tables = preflight::captured::tracker(config).reload(control.client()).await?.captured();
+    let tables = preflight::captured::list(config, &preflight::captured::load(control.client(), config).await?);
     let Some(captured) = tables.iter().find(|captured| message.names(captured)) else {
         return refused(format!(
             "table {table} is not captured. It must exist, match table.include.list, and be in publication {}",

@@ -57,6 +57,7 @@ impl Column {
             zero = (!schema.is_optional).then_some("").into();
             unavailable = String::from_utf8_lossy(&options.placeholder).into_owned().into();
         }
+        schema.default.take_if(|_| mask.is_some());
         let length = usize::try_from(column.type_modifier.saturating_sub(4)).ok();
         let length = length.filter(|_| BOUNDED_TEXT_TYPES.contains(&column.type_id)).unwrap_or(usize::MAX);
         let schema = match &mask {

@@ -17,8 +17,14 @@ pub(crate) enum LayoutError {
         "{option} matches {column}, which is part of the record key, and keys are not masked. Remove the column from the mask, or choose another key with message.key.columns"
     )]
     MaskedKey { option: String, column: String },
-    #[error("`{pattern}` in {option} matches no column of a captured table. Entries have the form schema.table.column")]
-    UnusedPattern { option: String, pattern: String },
+    #[error(
+        "`{pattern}` in {option} matches no column of a captured table. Entries have the form {form}, and name a partition's columns by its partitioned table. If the column was dropped, keep its name until its changes are published, joined with another as in schema.table.(kept|dropped)"
+    )]
+    UnusedPattern { option: String, pattern: String, form: &'static str },
+    #[error(
+        "{column} is neither masked nor excluded, but `{entry}` hid it while its table was a partition. Add the column to that option, or add the table to table.exclude.list"
+    )]
+    DetachedSecret { column: String, entry: String },
     #[error(
         "{column} is neither masked nor excluded, but may be the same column as {former}, which is. Match both names with one entry of the mask or of column.exclude.list, in the form schema.table.(old|new). To publish the column, remove or reword the entry for {former}"
     )]

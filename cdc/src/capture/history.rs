@@ -9,25 +9,60 @@ use std::sync::Arc;
 
 use md5::{Digest, Md5};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 
+use super::error::LayoutError;
 use super::options::{CaptureOptions, qualified};
 use super::patterns::Pattern;
 use crate::catalog::{CapturedTable, TableDetails};
 use crate::postgres::TableName;
 
+const KEY_OPTION: &str = "message.key.columns";
 /// The most tables, and the most names per table. Beyond them the oldest are forgotten.
 const TABLES_MAX: usize = 10_000;
 const NAMES_MAX: usize = 4096;
-/// The most columns in the progress record, which every commit carries.
+/// The most columns and partitions in the progress record, which every commit carries.
 const STORED_MAX: usize = 16_384;
 
-/// For each entry of a mask, of `column.exclude.list` and of `message.key.columns`, by a hash of its text: the numbers of
-/// the columns that it has matched, by table OID. Editing an entry releases its columns, and no others.
-pub(crate) type SelectedColumns = BTreeMap<u32, BTreeMap<u32, BTreeSet<i16>>>;
+/// What the entries of the column options have matched, as the progress record stores it. An entry is known by a hash of
+/// its text, so editing it releases its columns, and no others.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SelectedColumns {
+    /// For each entry that has matched, the numbers of its columns by table OID; none for `column.include.list`.
+    entries: BTreeMap<u32, BTreeMap<u32, BTreeSet<i16>>>,
+    /// For each partitioned table by OID, its [`Partitioned`]. Each partition is the difference from the previous OID.
+    partitioned: BTreeMap<u32, (Secrets, Vec<u32>)>,
+}
 
-/// Column names by table OID. Clones share it, so that it outlives a session.
+impl SelectedColumns {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+}
+
+/// The hashes of an entry and of the name of a column that it hides. Partitions have their own column numbers.
+type Secrets = BTreeSet<(u32, u32)>;
+
+/// Clones share it, so that it outlives a session.
 #[derive(Debug, Clone, Default)]
-pub(super) struct History(Arc<Mutex<BTreeMap<u32, Names>>>);
+pub(super) struct History(Arc<Mutex<Known>>);
+
+#[derive(Debug, Default)]
+struct Known {
+    /// Column names by table OID.
+    tables: BTreeMap<u32, Names>,
+    partitioned: BTreeMap<u32, Partitioned>,
+    /// The hashes of the entries that have matched a column.
+    matched: BTreeSet<u32>,
+}
+
+/// A partitioned table with secret columns. A partition that is detached takes them along, under another table name.
+#[derive(Debug, Default)]
+struct Partitioned {
+    secrets: Secrets,
+    /// The OIDs of its current and former partitions.
+    partitions: BTreeSet<u32>,
+}
 
 /// The numbers of a table's columns, each with every name `schema.table.column` that it has had.
 #[derive(Debug, Clone, Default)]
@@ -41,7 +76,7 @@ impl History {
         details: &TableDetails,
         is_selected: impl Fn(&str) -> bool,
     ) -> Names {
-        let mut tables = self.0.lock();
+        let tables = &mut self.0.lock().tables;
         let Names(mut names) = tables.remove(&details.oid).unwrap_or_default();
         for entry in details.columns.iter().map(|column| (column.number, qualified(name, &column.name))) {
             if !names.contains(&entry) {
@@ -56,11 +91,6 @@ impl History {
             tables.insert(details.oid, Names(names.clone()));
         }
         Names(names)
-    }
-
-    /// Whether any column has had a selected name.
-    pub(super) fn contains(&self, is_selected: impl Fn(&str) -> bool) -> bool {
-        self.0.lock().values().flat_map(|names| &names.0).any(|(_, name)| is_selected(name))
     }
 }
 
@@ -92,53 +122,135 @@ impl Names {
 }
 
 impl CaptureOptions {
-    /// Adds the columns that an earlier process has stored, and returns whether any of them was not known.
-    pub(crate) fn restore_selected_columns(&self, stored: &SelectedColumns) -> bool {
-        let (mut tables, mut is_news) = (self.history.0.lock(), false);
-        for pattern in self.column_patterns() {
-            for (oid, numbers) in stored.get(&hash(pattern)).into_iter().flatten() {
-                let Names(names) = tables.entry(*oid).or_default();
+    /// Notes which entries match the columns of `tables`, and which partitions have secret columns.
+    pub(super) fn observe_tables(&self, tables: &[CapturedTable]) {
+        for table in tables {
+            let is_selected = |column: &str| self.tracked_patterns().any(|pattern| pattern.matches(column));
+            self.history.observe(&table.name, &table.details, is_selected);
+            let mut known = self.history.0.lock();
+            let mut secrets = BTreeSet::new();
+            for column in &table.details.columns {
+                let name = qualified(&table.name, &column.name);
+                let matching = self.entries().filter(|(_, pattern)| pattern.matches(&name));
+                known.matched.extend(matching.map(|(_, pattern)| hash(&pattern.text)));
+                let hiding = self.secret_patterns().filter(|pattern| table.is_partitioned && pattern.matches(&name));
+                secrets.extend(hiding.map(|pattern| (hash(&pattern.text), hash(&column.name))));
+            }
+            if !secrets.is_empty() {
+                let partitioned = known.partitioned.entry(table.details.oid).or_default();
+                partitioned.secrets.extend(secrets);
+                partitioned.partitions.extend(&table.partitions);
+                while partitioned.partitions.len() > STORED_MAX {
+                    partitioned.partitions.pop_first();
+                }
+            }
+        }
+    }
+
+    /// The entries that have never matched a column.
+    pub(super) fn unused_entries(&self) -> Vec<LayoutError> {
+        let known = self.history.0.lock();
+        let unused = self.entries().filter(|(_, pattern)| !known.matched.contains(&hash(&pattern.text)));
+        let error = |(option, pattern): (&str, &Pattern)| LayoutError::UnusedPattern {
+            option: option.to_owned(),
+            pattern: pattern.text.clone(),
+            form: if option == KEY_OPTION { "schema.table:column" } else { "schema.table.column" },
+        };
+        unused.map(error).collect()
+    }
+
+    /// The entry that hid a column of this name while the table `oid` was a partition.
+    pub(super) fn entry_before_detach(&self, oid: u32, column: &str) -> Option<&str> {
+        let known = self.history.0.lock();
+        let mut parents = known.partitioned.values().filter(|parent| parent.partitions.contains(&oid));
+        let hid =
+            |parent: &Partitioned, pattern: &Pattern| parent.secrets.contains(&(hash(&pattern.text), hash(column)));
+        parents
+            .find_map(|parent| self.secret_patterns().find(|pattern| hid(parent, pattern)))
+            .map(|pattern| &*pattern.text)
+    }
+
+    /// Adds what an earlier process has stored.
+    pub(crate) fn restore_selected_columns(&self, stored: &SelectedColumns) {
+        let mut known = self.history.0.lock();
+        let entries: BTreeSet<u32> = self.entries().map(|(_, pattern)| hash(&pattern.text)).collect();
+        known.matched.extend(stored.entries.keys().filter(|entry| entries.contains(entry)));
+        for pattern in self.tracked_patterns() {
+            for (oid, numbers) in stored.entries.get(&hash(&pattern.text)).into_iter().flatten() {
+                let Names(names) = known.tables.entry(*oid).or_default();
                 for number in numbers {
                     if !names.iter().any(|(known, name)| known == number && pattern.matches(name)) {
                         // An entry matches its own text, which therefore stands in for the column's earlier name.
                         names.push((*number, pattern.text.clone()));
-                        is_news = true;
                     }
                 }
             }
         }
-        is_news
+        for (oid, (secrets, steps)) in &stored.partitioned {
+            let secrets: Vec<_> = secrets.iter().filter(|(entry, _)| entries.contains(entry)).collect();
+            if !secrets.is_empty() {
+                let (partitioned, mut partition) = (known.partitioned.entry(*oid).or_default(), 0_u32);
+                partitioned.secrets.extend(secrets);
+                for step in steps {
+                    partition = partition.wrapping_add(*step);
+                    partitioned.partitions.insert(partition);
+                }
+            }
+        }
     }
 
-    /// The columns to store: those of `tables`, and all that were selected earlier.
+    /// The columns to store: those of `tables`, and all that were selected earlier. The newest tables come first.
     pub(crate) fn selected_columns(&self, tables: &[CapturedTable]) -> SelectedColumns {
-        let is_selected = |column: &str| self.column_patterns().any(|pattern| pattern.matches(column));
-        for table in tables {
-            self.history.observe(&table.name, &table.details, is_selected);
+        self.observe_tables(tables);
+        let (known, mut stored, mut count) = (self.history.0.lock(), SelectedColumns::default(), 0);
+        let mut fits = |more: usize| {
+            count += more;
+            count <= STORED_MAX
+        };
+        stored.entries.extend(known.matched.iter().map(|entry| (*entry, BTreeMap::new())));
+        for (oid, Names(names)) in known.tables.iter().rev() {
+            for (number, name) in names {
+                for pattern in self.tracked_patterns().filter(|pattern| pattern.matches(name) && fits(1)) {
+                    stored.entries.entry(hash(&pattern.text)).or_default().entry(*oid).or_default().insert(*number);
+                }
+            }
         }
-        let (history, mut selected) = (self.history.0.lock(), SelectedColumns::new());
-        let names = history.iter().rev().flat_map(|(oid, names)| names.0.iter().map(move |entry| (*oid, entry)));
-        let mut matches = names.flat_map(|(oid, (number, name))| {
-            self.column_patterns().filter(|pattern| pattern.matches(name)).map(move |pattern| (pattern, oid, *number))
-        });
-        for (pattern, oid, number) in matches.by_ref().take(STORED_MAX) {
-            selected.entry(hash(pattern)).or_default().entry(oid).or_default().insert(number);
+        for (oid, Partitioned { secrets, partitions }) in known.partitioned.iter().rev() {
+            if fits(secrets.len() + partitions.len()) {
+                let steps = partitions.iter().zip([&0].into_iter().chain(partitions)).map(|(oid, last)| oid - last);
+                stored.partitioned.insert(*oid, (secrets.clone(), steps.collect()));
+            }
         }
-        if matches.next().is_some() {
+        if !fits(0) {
             tracing::warn!(
-                "more than {STORED_MAX} columns are masked, excluded or chosen as keys, so a restart may miss that one of the others was renamed. Use column.include.list, or several connectors"
+                "the column options cover more than {STORED_MAX} columns and partitions, so a restart may miss that one of the others was renamed or detached. Use column.include.list, or several connectors"
             );
         }
-        selected
+        stored
     }
 
-    fn column_patterns(&self) -> impl Iterator<Item = &Pattern> {
-        let masks = self.masks.rules.iter().flat_map(|rule| &rule.columns);
-        masks.chain(&self.columns.exclude).chain(&self.key_patterns)
+    /// The entries of all column options, each with its option's name.
+    fn entries(&self) -> impl Iterator<Item = (&str, &Pattern)> {
+        let masks = self.masks.rules.iter().map(|rule| (&*rule.option, &rule.columns));
+        let lists = [
+            ("column.exclude.list", &self.columns.exclude),
+            ("column.include.list", &self.columns.include),
+            (KEY_OPTION, &self.key_patterns),
+        ];
+        masks.chain(lists).flat_map(|(option, patterns)| patterns.iter().map(move |pattern| (option, pattern)))
+    }
+
+    fn secret_patterns(&self) -> impl Iterator<Item = &Pattern> {
+        self.masks.rules.iter().flat_map(|rule| &rule.columns).chain(&self.columns.exclude)
+    }
+
+    /// The entries whose columns must not escape by a rename.
+    fn tracked_patterns(&self) -> impl Iterator<Item = &Pattern> {
+        self.secret_patterns().chain(&self.key_patterns)
     }
 }
 
-fn hash(pattern: &Pattern) -> u32 {
-    let hash = Md5::digest(&pattern.text);
+fn hash(text: &str) -> u32 {
+    let hash = Md5::digest(text);
     u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]])
 }

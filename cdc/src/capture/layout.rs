@@ -171,7 +171,7 @@ impl Layout {
     }
 }
 
-/// Refuses a table in which a rename may have taken a column out of a mask or the exclude list. Returns a column of
+/// Refuses a table in which a rename or a detach may have taken a column out of a mask or the exclude list. Returns a column of
 /// `message.key.columns` that the description lacks. `earlier` are the table's rewound details.
 fn check_renames(
     options: &CaptureOptions,
@@ -185,6 +185,11 @@ fn check_renames(
     let mut described: Vec<String> = described.collect();
     if let Some((column, former)) = names.exposed(&described, is_secret) {
         return Err(LayoutError::RenamedSecret { column: column.to_owned(), former: former.to_owned() });
+    }
+    for (column, name) in table.relation.relation.columns.iter().zip(&described) {
+        if let Some(entry) = options.entry_before_detach(table.details.oid, &column.name).filter(|_| !is_secret(name)) {
+            return Err(LayoutError::DetachedSecret { column: name.clone(), entry: entry.to_owned() });
+        }
     }
     for (now, then) in table.details.columns.iter().zip(&earlier.columns) {
         if now.name != then.name && is_key(&qualified(table.name, &then.name)) {
@@ -243,6 +248,7 @@ pub(crate) fn describe(table: &CapturedTable) -> DescribedRelation {
 impl CaptureOptions {
     /// Checks the options against all captured tables, and remembers the columns' names, so that a later rename is noticed.
     pub(crate) fn check_tables(&self, tables: &[CapturedTable]) -> Vec<LayoutError> {
+        self.observe_tables(tables);
         let (options, mut errors, mut topics) = (Arc::new(self.clone()), Vec::new(), BTreeMap::new());
         for table in tables {
             let described = Table { name: &table.name, relation: &describe(table), details: &table.details };
@@ -255,14 +261,7 @@ impl CaptureOptions {
                 errors.push(LayoutError::SharedTopic(other.clone(), table.name.clone(), topic));
             }
         }
-        let masks =
-            self.masks.rules.iter().flat_map(|rule| rule.columns.iter().map(|pattern| (&*rule.option, pattern)));
-        let keys = self.key_patterns.iter().map(|pattern| ("message.key.columns", pattern));
-        for (option, pattern) in masks.chain(keys) {
-            if !self.history.contains(|column| pattern.matches(column)) {
-                errors.push(LayoutError::UnusedPattern { option: option.to_owned(), pattern: pattern.text.clone() });
-            }
-        }
+        errors.extend(self.unused_entries());
         errors
     }
 }

@@ -30,6 +30,7 @@ mod tests;
 
 pub(crate) use change::{Change, Rows};
 pub(crate) use context::CONTEXT_PREFIX;
+pub(crate) use error::LayoutError;
 pub(crate) use history::SelectedColumns;
 pub(crate) use layout::{Layout, Reselect, Table, default_key, describe};
 pub use options::CaptureOptions;

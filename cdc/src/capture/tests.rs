@@ -11,7 +11,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde_json::Value as Json;
 
-use super::error::{ChangeError, LayoutError};
+use super::error::ChangeError;
 use super::*;
 use crate::catalog::{CapturedTable, ColumnDetails, Identity, TableDetails, TypeDetails, TypeKind, UniqueIndex};
 use crate::postgres::Lsn;
@@ -59,6 +59,8 @@ fn table(columns: &str) -> CapturedTable {
         columns: details.columns.iter().map(sent).collect(),
         details: Arc::new(details),
         is_partitioned: false,
+        partitions: Vec::new(),
+        secret_columns: Vec::new(),
         row_filter: "true".into(),
         publication_entry: 0,
     }

@@ -14,6 +14,10 @@ pub(crate) struct CapturedTable {
     pub(crate) details: Arc<TableDetails>,
     /// Any other table has to be read with `ONLY`.
     pub(crate) is_partitioned: bool,
+    /// The OIDs of its partitions, at every level.
+    pub(crate) partitions: Vec<u32>,
+    /// The columns whose values no record shows in full. The catalog leaves this empty.
+    pub(crate) secret_columns: Vec<String>,
     /// The columns that the stream sends.
     pub(crate) columns: Vec<Column>,
     /// The publication's row filter as an SQL condition; `true` without one.

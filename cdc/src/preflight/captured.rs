@@ -1,8 +1,8 @@
 //! What must be true of a database before its tables can be captured. The connector, `cdc init` and doctor share it.
 
 use super::{Check, CheckFailure, identity, slot};
-use crate::capture::default_key;
-use crate::catalog::{OutboxTable, TableSet, TableTracker, attached};
+use crate::capture::{LayoutError, default_key};
+use crate::catalog::{CapturedTable, CapturedTables, OutboxTable, TableSet, TableTracker, attached};
 use crate::config::ConnectorConfig;
 use crate::postgres::quoting::{array, identifier, literal};
 use crate::postgres::{Client, ControlError};
@@ -29,6 +29,9 @@ pub(crate) enum Scope {
     Unpublished(u32),
     /// A list entry that selects nothing, or a table that snapshots cannot read. The stream is not affected.
     Start,
+    /// An entry of a column option that matches nothing, although the slot exists. The column may have been dropped, so
+    /// the connector decides once it has read its progress.
+    UnusedEntry,
 }
 
 impl Problem {
@@ -47,6 +50,17 @@ pub(crate) fn tracker(config: &ConnectorConfig) -> TableTracker {
 /// The tables that `config` selects now.
 pub(crate) async fn load(client: &Client, config: &ConnectorConfig) -> Result<TableSet, ControlError> {
     Ok(tracker(config).reload(client).await?.clone())
+}
+
+/// The tables that the stream sends completely, with their secret columns.
+pub(crate) fn list(config: &ConnectorConfig, tables: &TableSet) -> CapturedTables {
+    let with_secrets = |table: &CapturedTable| {
+        let columns: Vec<&str> = table.details.columns.iter().map(|column| column.name.as_str()).collect();
+        let key = config.capture.key_columns(&table.name, &columns, default_key(&table.details));
+        let hidden = columns.into_iter().filter(|column| config.capture.hides(&table.name, column)).map(str::to_owned);
+        CapturedTable { secret_columns: hidden.filter(|column| !key.contains(column)).collect(), ..table.clone() }
+    };
+    tables.captured().iter().map(with_secrets).collect()
 }
 
 /// The columns of a table's record key.
@@ -98,8 +112,8 @@ pub(crate) async fn check(
             );
         }
     }
-    for message in columns(config, tables) {
-        add(Check::Columns, Scope::Connector, message);
+    for (scope, message) in columns(client, config, tables).await? {
+        add(Check::Columns, scope, message);
     }
     if config.capture.snapshot.reads_tables() || config.capture.reselects() {
         let failures = super::unreadable(client, &tables.catalog).await?;
@@ -156,21 +170,31 @@ fn missing_from_stream(config: &ConnectorConfig, table: &OutboxTable) -> Vec<Str
 }
 
 /// The column options that do not fit the tables.
-fn columns(config: &ConnectorConfig, tables: &TableSet) -> Vec<String> {
+async fn columns(
+    client: &Client,
+    config: &ConnectorConfig,
+    tables: &TableSet,
+) -> Result<Vec<(Scope, String)>, ControlError> {
     let described: Vec<_> = tables.catalog.tables.iter().map(|table| tables.describe(table)).collect();
-    let mut problems: Vec<String> = config.capture.check_tables(&described).iter().map(ToString::to_string).collect();
+    let mut problems = Vec::new();
+    for error in config.capture.check_tables(&described) {
+        let query = "select from pg_replication_slots where slot_name = $1";
+        let is_undecided = matches!(error, LayoutError::UnusedPattern { .. })
+            && client.query_opt(query, &[&config.slot]).await?.is_some();
+        problems.push((if is_undecided { Scope::UnusedEntry } else { Scope::Connector }, error.to_string()));
+    }
     // Nobody has listed such a child, so nobody may have thought of its columns.
     for (parent, child) in tables.children.iter().filter_map(|pair| tables.table(pair.0).zip(tables.table(pair.1))) {
         let (columns, parent, child) = (&tables.details(parent.root()).columns, tables.name(parent), child.name());
         let hides = |table, column| config.capture.hides(table, column);
         if let Some(column) = columns.iter().find(|column| hides(parent, &column.name) && !hides(child, &column.name)) {
-            problems.push(format!(
+            problems.push((Scope::Connector, format!(
                 "table {child} inherits column {} from {parent}, where it is masked or excluded. Extend that option to {child}, or add the table to table.exclude.list",
                 column.name
-            ));
+            )));
         }
     }
-    problems
+    Ok(problems)
 }
 
 const RECOVERY: &str = "run `pillion cdc init --apply`, start once with --adopt-slot, and run `pillion cdc snapshot` for each table. Rows that were deleted meanwhile get no delete event";

@@ -92,5 +92,6 @@ pub(super) async fn refusals(
 ) -> Result<Vec<String>, ControlError> {
     let mut problems = captured::check(control.client(), config, tables).await?;
     problems.extend(captured::slot(control.client(), &config.slot).await?.map(|(_, problem)| problem));
+    problems.retain(|problem| problem.scope != captured::Scope::UnusedEntry);
     Ok(problems.into_iter().filter(|problem| !problem.is_fixed_by_setup()).map(|problem| problem.message).collect())
 }

@@ -451,3 +451,40 @@ async fn a_hidden_column_that_is_renamed_stays_hidden_after_a_restart() -> Resul
     }
     Ok(())
 }
+
+#[tokio::test]
+async fn a_detached_partition_keeps_its_masked_columns_hidden() -> Result<()> {
+    let tables = "create table items (id int primary key, note text) partition by range (id);
+        create table items_1 partition of items for values from (0) to (10);
+        create table items_2 (note text, id int not null);
+        alter table items attach partition items_2 for values from (10) to (20);
+        insert into items values (11, 'clear text')";
+    let setup = Setup::new(tables, Rules::default()).await?;
+    let masked = |entry| {
+        [("table.include.list", r"public\..*"), ("snapshot.mode", "initial"), ("column.mask.with.3.chars", entry)]
+    };
+    let running = setup.start(&masked("public.items.note")).await;
+    until("the snapshot", || !setup.values("items").is_empty()).await;
+    setup.run(&["alter table items detach partition items_2", "insert into items values (1, 'a')"]).await?;
+    for error in [running.halted().await?, halt(setup.config(&masked("public.items.note")), &setup.recorder).await?] {
+        assert!(error.contains("public.items_2.note is neither masked nor excluded"), "{error}");
+    }
+    let running = setup.start(&masked("public.items(_2)?.note")).await;
+    until("the detached table's snapshot", || !setup.values("items_2").is_empty()).await;
+    running.stop().await?;
+    assert!(!json!([setup.values("items"), setup.values("items_2")]).to_string().contains("clear text"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_backlog_of_a_dropped_column_is_masked_after_a_restart() -> Result<()> {
+    let setup = Setup::new(ITEMS, Rules::default()).await?;
+    let masked = [("column.mask.with.3.chars", "public.items.note")];
+    setup.finish(setup.start(&masked).await, 1).await?;
+    setup.run(&["insert into items values (2, 'clear text')", "alter table items drop note"]).await?;
+    let error = halt(setup.config(&[("column.exclude.list", "public.items.ntoe")]), &setup.recorder).await?;
+    assert!(error.contains("matches no column"), "{error}");
+    setup.finish(setup.start(&masked).await, 3).await?;
+    assert_eq!(setup.values("items")[1]["after"], json!({"id": 2, "note": "***"}));
+    Ok(())
+}

@@ -366,6 +366,24 @@ async fn a_table_is_snapshotted_into_its_new_topic() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_table_is_not_read_by_a_masked_column() -> Result<()> {
+    let server = Server::start().await?;
+    let statements = "create table indexed (email text primary key, id int not null unique);
+        create table plain (email text primary key, id int not null);
+        alter table indexed replica identity full; alter table plain replica identity full;
+        insert into indexed values ('b', 1), ('a', 2); insert into plain values ('a', 1)";
+    server.connect().await?.batch_execute(statements).await?;
+    let options = [("column.mask.with.3.chars", ".*email"), ("message.key.columns", "public.(indexed|plain):id")];
+    let recorder = Recorder::default();
+    let running = start(capturing(&server.url(), "indexed,plain", &options), &recorder);
+    until_state(&running, "plain", TableSnapshotState::Skipped).await;
+    until("both rows", || read_ids(&recorder, "indexed").len() == 2).await;
+    running.stop().await?;
+    assert_eq!((read_ids(&recorder, "indexed"), read_ids(&recorder, "plain")), (vec![1, 2], vec![]));
+    Ok(())
+}
+
+#[tokio::test]
 async fn initial_only_publishes_no_changes_after_the_snapshot() -> Result<()> {
     let server = Server::start().await?;
     let client = server.connect().await?;

@@ -164,7 +164,10 @@ struct Retry {
 pub(crate) fn scan_index(table: &CapturedTable) -> Option<&UniqueIndex> {
     let details = &table.details;
     let is_usable = |name: &String| {
-        table.columns.iter().any(|column| column.name == *name) && details.column(name).is_some_and(|c| !c.is_nullable)
+        // The cursor is stored in the progress topic.
+        !table.secret_columns.contains(name)
+            && table.columns.iter().any(|column| column.name == *name)
+            && details.column(name).is_some_and(|c| !c.is_nullable)
     };
     let usable = details.unique_indexes.iter().filter(|index| index.columns.iter().all(is_usable));
     usable.min_by_key(|index| (!index.is_identity, index.columns != details.primary_key))

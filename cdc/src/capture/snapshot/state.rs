@@ -24,7 +24,7 @@ pub(crate) struct State {
     /// For each captured table by OID, a hash of everything whose change calls for a new snapshot.
     versions: BTreeMap<u32, u32>,
     jobs: BTreeMap<u32, Job>,
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[serde(default, skip_serializing_if = "SelectedColumns::is_empty")]
     selected_columns: SelectedColumns,
     /// The part that all topic names share. Under another one, every table has a new and empty topic.
     #[serde(skip)]

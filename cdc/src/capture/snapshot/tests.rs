@@ -42,6 +42,8 @@ fn captured(name: &str) -> CapturedTable {
         name,
         details: Arc::new(details),
         is_partitioned: false,
+        partitions: Vec::new(),
+        secret_columns: Vec::new(),
         columns: names.map(|name| Column { name, type_id: 25, type_modifier: -1 }).into(),
         row_filter: "true".to_owned(),
         publication_entry: 1,

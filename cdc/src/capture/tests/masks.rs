@@ -133,3 +133,29 @@ fn stored_columns_stay_secret_until_their_own_entry_is_edited() {
         assert_eq!(restart(entries, &stored).0, [], "{entries}");
     }
 }
+
+#[test]
+fn a_masked_field_has_no_default() {
+    let people = altered(table(PEOPLE), |details| details.columns[1].default = Some("'hunter2'::text".into()));
+    let record = |mask: &str| Fixture::new(&format!("schemas.enable=true {mask}"), &people).insert("1|Anne|-|-").value;
+    assert!(text(&record("")).contains("hunter2"));
+    for mask in ["mask.with.3.chars", "mask.hash.v2.MD5.with.salt.s", "truncate.to.2.chars"] {
+        assert!(!text(&record(&format!("column.{mask}=.*name"))).contains("hunter2"), "{mask}");
+    }
+}
+
+#[test]
+fn an_entry_that_never_matched_is_refused_with_its_form() {
+    for (setting, form) in [
+        ("column.exclude.list=public.customers_1.note", "schema.table.column,"),
+        ("column.include.list=public.customers.id,public.customers.nmae", "schema.table.column,"),
+        ("message.key.columns=public.customers:nmae", "schema.table:column,"),
+    ] {
+        let errors = options(setting).check_tables(&[table(PEOPLE)]);
+        assert!(matches!(&errors[..], [error] if error.to_string().contains(form)), "{setting}: {errors:?}");
+    }
+    let included = "column.include.list=public.customers.id,public.customers.note";
+    let (stored, restarted) = (options(included).selected_columns(&[table(PEOPLE)]), options(included));
+    restarted.restore_selected_columns(&stored);
+    assert_eq!(restarted.check_tables(&[table("id:int4!")]), []);
+}

@@ -23,7 +23,7 @@ use reader::{Outcome, WATERMARK_PREFIX};
 pub(crate) use reader::{Reader, emit_statement};
 
 /// The cause and the fix for a table that cannot be snapshotted.
-pub(crate) const NO_KEY: &str = "it has no primary key, and no unique index on published NOT NULL columns. Add one";
+pub(crate) const NO_KEY: &str = "it has no primary key or unique index on published NOT NULL columns, other than masked or excluded ones outside the record key. Add one";
 
 /// Dropping it ends the reading task and closes its connection.
 pub(crate) struct Snapshots {

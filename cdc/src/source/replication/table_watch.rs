@@ -144,7 +144,7 @@ impl TableWatch {
                 .map(|problem| problem.message)
                 .collect());
         }
-        let (tables, list) = (self.tracker.tables(), self.tracker.tables().captured());
+        let (tables, list) = (self.tracker.tables(), captured::list(config, self.tracker.tables()));
         let is_refused = |oid| problems.iter().any(|problem| problem.scope == Scope::Table(oid));
         if let Some(established) = &mut self.established {
             established.retain(|name| tables.catalog.tables.iter().any(|table| tables.name(table) == name));
@@ -166,13 +166,15 @@ impl TableWatch {
     }
 
     fn is_fatal(&self, problem: &Problem) -> bool {
-        let (Some(established), tables) = (&self.established, self.tracker.tables()) else { return true };
+        let (Some(established), tables) = (&self.established, self.tracker.tables()) else {
+            return problem.scope != Scope::UnusedEntry;
+        };
         match problem.scope {
             Scope::Connector | Scope::Missing => true,
             Scope::Table(oid) | Scope::Unpublished(oid) => {
                 tables.table(oid).is_some_and(|table| established.contains(tables.name(table)))
             }
-            Scope::Start => false,
+            Scope::Start | Scope::UnusedEntry => false,
         }
     }
 

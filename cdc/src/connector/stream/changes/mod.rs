@@ -68,11 +68,11 @@ impl<'a> ChangeHandler<'a> {
         let (url, tables) =
             (reader.session().url().unwrap_or(&config.postgres).clone(), reader.session().captured_tables());
         let state = writer.sent().table_state().filter(|state| !state.is_empty());
-        if state
-            .and_then(State::decode)
-            .is_some_and(|state| config.capture.restore_selected_columns(state.selected_columns()))
-            && let Some(error) = config.capture.check_tables(&tables.borrow()).into_iter().next()
-        {
+        if let Some(state) = state.and_then(State::decode) {
+            config.capture.restore_selected_columns(state.selected_columns());
+        }
+        // Only the progress tells a renamed or dropped column from one that the options never matched.
+        if let Some(error) = config.capture.check_tables(&tables.borrow()).into_iter().next() {
             return Err(Ended::Fatal(ConnectorError::other(error)));
         }
         // Debezium has snapshotted the tables. After the other two settings, changes may be missing from the topics.
