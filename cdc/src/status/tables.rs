@@ -137,9 +137,11 @@ impl TableCounters {
         self.counts[operation as usize].fetch_add(changes, Ordering::Relaxed);
     }
 
-    /// Keeps the row counts.
+    /// Keeps the row counts, unless they are those of an earlier snapshot.
     pub(crate) fn set_snapshot_state(&self, state: TableSnapshotState) {
-        self.snapshot.lock().state = state;
+        let mut snapshot = self.snapshot.lock();
+        let has_ended = matches!(snapshot.state, TableSnapshotState::Completed | TableSnapshotState::Stopped);
+        *snapshot = TableSnapshot { state, ..if has_ended { TableSnapshot::default() } else { *snapshot } };
     }
 
     pub(crate) fn set_snapshot(&self, state: TableSnapshotState, rows_read: u64, rows_estimated: Option<u64>) {
@@ -198,6 +200,11 @@ mod tests {
         let listed = status.tables().next().unwrap();
         let counts: Vec<u64> = TableOperation::ALL.iter().map(|operation| listed.count(*operation)).collect();
         assert_eq!((counts, listed.snapshot.rows_read), (vec![0, 3, 0, 0, 0], 5));
+        for (before, rows) in [(TableSnapshotState::Running, 5), (TableSnapshotState::Completed, 0)] {
+            counters.set_snapshot(before, 5, Some(9));
+            counters.set_snapshot_state(TableSnapshotState::Blocked);
+            assert_eq!(status.tables().next().unwrap().snapshot.rows_read, rows);
+        }
         status.retain_tables(|_| false);
         assert_eq!(status.tables().next(), None);
     }

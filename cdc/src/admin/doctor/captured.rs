@@ -42,6 +42,14 @@ impl Found {
     }
 }
 
+/// A hint for a database that has the default slot of a table connector, but is checked as an outbox.
+pub(super) async fn default_slot_hint(client: &Client) -> Result<Option<String>, ControlError> {
+    let query =
+        "select 1 from pg_replication_slots where slot_name = 'pillion_tables' and database = current_database()";
+    let hint = "these checks are for an outbox, but slot pillion_tables belongs to a table connector. To check that, add --capture tables and its --table flags";
+    Ok(client.query_opt(query, &[]).await?.map(|_| hint.to_owned()))
+}
+
 fn list(names: &[String]) -> String {
     match names.split_at_checked(NAMED_MAX) {
         Some((first, rest)) if !rest.is_empty() => format!("{} and {} more", first.join(", "), rest.len()),
@@ -62,7 +70,7 @@ async fn unselected(
     let names: Vec<String> = rows.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?;
     Ok((!names.is_empty()).then(|| {
         format!(
-            "publication {} also lists {}, whose changes are ignored. If a captured table was renamed, put its new name in table.include.list",
+            "publication {} also lists {}, which the settings do not select. If a captured table was renamed, a running connector may still publish it to its old topic; put its new name in table.include.list",
             config.publication,
             list(&names)
         )

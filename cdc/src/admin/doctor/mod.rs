@@ -281,8 +281,15 @@ impl Found {
     async fn outbox(&mut self, client: &Client, config: &ConnectorConfig) -> Result<(), ControlError> {
         let catalog = Catalog::of(client, &config.tables, &config.publication).await?;
         self.report(preflight::replicated(client, config, &catalog).await?, &catalog, config);
+        if catalog.publication.is_none() {
+            for table in &catalog.unmatched {
+                self.of(Check::Tables, Verdict::Failed, CheckFailure::NoTable { table: table.clone() }.to_string());
+            }
+            self.warn(Check::Publication, Vec::from_iter(captured::default_slot_hint(client).await?));
+        }
         if self.0.iter().all(|found| found.check != Check::Tables) && !catalog.tables.is_empty() {
-            self.0.push(Finding::passed(Check::Tables, format!("{} published", names(&catalog))));
+            let state = if catalog.publication.is_some() { "published" } else { "can be published" };
+            self.0.push(Finding::passed(Check::Tables, format!("{} {state}", names(&catalog))));
         }
         if let Some(prefix) = config.published_message_prefix() {
             match advice::emitters(client, &catalog, prefix).await? {

@@ -94,6 +94,12 @@ pub(super) struct Connector {
     pub(super) suspended_since_ms: Option<i64>,
 }
 
+impl Connector {
+    pub(super) fn captures_tables(&self) -> bool {
+        self.capture.as_deref() == Some("tables")
+    }
+}
+
 /// The failure that a connector is paused by.
 #[derive(Debug, Clone, Deserialize, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -140,7 +146,7 @@ pub(super) async fn ask(console: &ConsoleAccess, cluster_id: &str) -> Option<Ove
     let answer = console.get("/api/overview").await?;
     let mut overview: Overview = read(&answer)?;
     overview.broker.as_ref().filter(|broker| broker.cluster_id == cluster_id)?;
-    if overview.connectors.iter().any(|connector| connector.capture.as_deref() == Some("tables")) {
+    if overview.connectors.iter().any(Connector::captures_tables) {
         let answer = console.get("/api/captured-tables?limit=500").await;
         overview.captured = answer.as_ref().and_then(read).unwrap_or_default();
     }

@@ -76,7 +76,7 @@ fn group(lag: &GroupLag, rates: &Rates) -> Value {
 }
 
 fn connector(connector: &Connector, look: &Look, rates: &Rates) -> Value {
-    let known = look.console.iter().flat_map(|console| &console.connectors).find(|one| one.name == connector.name);
+    let known = look.in_console(connector);
     let health = connector.health.as_ref().ok();
     let slot = health.and_then(|health| health.slot.as_ref());
     let polling = health.and_then(|health| health.polling.as_ref());
@@ -88,7 +88,7 @@ fn connector(connector: &Connector, look: &Look, rates: &Rates) -> Value {
         "state": known.map(|known| &known.state),
         "paused": known.and_then(|known| known.paused.as_ref()),
         "lastError": known.and_then(|known| known.last_error.as_ref()),
-        "rowsPerSecond": rates.published.get(&connector.name),
+        "rowsPerSecond": known.and(rates.published.get(&connector.name)),
         "slot": connector.config.slot,
         "holder": holder,
         "rowsWaiting": polling.and_then(|polling| polling.rows_waiting),

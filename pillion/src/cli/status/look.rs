@@ -10,6 +10,7 @@ use pillion_client::{Admin, AdminError, Client, ClusterDescription, ListedOffset
 
 use super::console::{self, ConsoleAccess, Overview};
 use crate::cli::group::{GROUPS_MAX, GroupLag, lag_counter, lag_of};
+use crate::config::CAPTURE;
 
 /// What there was to see.
 pub(super) struct Look {
@@ -75,13 +76,34 @@ impl Look {
             // One that ended in between is left out.
             groups.extend(lag_of(&admin, &counter, &group.group_id).await.ok());
         }
+        let console = console::ask(console, &cluster.cluster_id).await;
         let mut asked = Vec::with_capacity(connectors.len());
         for (name, config) in connectors {
-            let health = outbox::health(config).await.map_err(|error| format!("{:#}", anyhow::Error::new(error)));
-            asked.push(Connector { name: name.clone(), config: config.clone(), health });
+            let mut connector = Connector::ask(name, config.clone()).await;
+            // A URL alone describes an outbox connector. If there is none, the process's table connector is meant.
+            let mut running = console.iter().flat_map(|console| &console.connectors);
+            if running.any(|one| one.name == *name && one.captures_tables())
+                && connector.health.as_ref().is_ok_and(|health| health.slot.is_none() && health.polling.is_none())
+            {
+                connector.config.set(CAPTURE, "tables")?;
+                connector = Connector::ask(name, connector.config).await;
+            }
+            asked.push(connector);
         }
-        let console = console::ask(console, &cluster.cluster_id).await;
         Ok(Self { at, cluster, directories, topics, groups, groups_left_out, connectors: asked, console })
+    }
+
+    /// What the console reports for the connector of the same name and kind.
+    pub(super) fn in_console(&self, Connector { name, config, .. }: &Connector) -> Option<&console::Connector> {
+        let running = &self.console.as_ref()?.connectors;
+        running.iter().find(|one| one.name == *name && one.captures_tables() == config.capture.is_enabled())
+    }
+}
+
+impl Connector {
+    async fn ask(name: &str, config: ConnectorConfig) -> Self {
+        let health = outbox::health(&config).await.map_err(|error| format!("{:#}", anyhow::Error::new(error)));
+        Self { name: name.to_owned(), config, health }
     }
 }
 

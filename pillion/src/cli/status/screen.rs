@@ -164,8 +164,7 @@ fn write_connectors(out: &mut impl Write, look: &Look, rates: &Rates) -> io::Res
 }
 
 fn connector_row(connector: &Connector, look: &Look, rates: &Rates) -> [String; 9] {
-    let console = look.console.iter().flat_map(|console| &console.connectors);
-    let known = console.clone().find(|known| known.name == connector.name);
+    let known = look.in_console(connector);
     let health = connector.health.as_ref().ok();
     let slot = health.and_then(|health| health.slot.as_ref());
     let polling = health.and_then(|health| health.polling.as_ref());
@@ -179,7 +178,7 @@ fn connector_row(connector: &Connector, look: &Look, rates: &Rates) -> [String; 
         (None, Some(_), Some(slot)) => if slot.holder.is_some() { "streaming" } else { "not running" }.to_owned(),
     };
     let letters = health.and_then(|health| health.cluster.as_ref().ok()).map(|cluster| cluster.dead_letters);
-    let rate = rates.published.get(&connector.name).map(|rate| format!("{rate:.0}"));
+    let rate = known.and(rates.published.get(&connector.name)).map(|rate| format!("{rate:.0}"));
     [
         connector.name.clone(),
         state,
@@ -247,5 +246,8 @@ fn write_errors(out: &mut impl Write, look: &Look) -> io::Result<()> {
         return Ok(());
     }
     writeln!(out)?;
-    errors.iter().try_for_each(|error| writeln!(out, "{}", escaped(&without_library_terms(error))))
+    // An error may end with a list of causes. Other line breaks stay escaped.
+    let text =
+        |error: &String| without_library_terms(error).split("\n  - ").map(escaped).collect::<Vec<_>>().join("\n  - ");
+    errors.iter().try_for_each(|error| writeln!(out, "{}", text(error)))
 }
