@@ -1,5 +1,7 @@
 //! From texts to connectors: that of the plain keys, and one for each `connector.<name>`.
 
+use std::collections::BTreeMap;
+
 use pillion_cdc::{ConnectorConfig, PostgresUrl, SnapshotMode};
 
 use super::keys::{self, Part};
@@ -65,6 +67,7 @@ pub(super) fn read(
         problems.extend(found.into_iter().map(|problem| format!("connector {name}: {problem}")));
     }
     problems.extend(clashes(connector.as_ref().filter(|_| !is_template), &others));
+    warnings.extend(shared_outboxes(connector.as_ref().filter(|_| !is_template), &others));
     let is_explicit = |own: &Settings| own.contains_key(keys::MESSAGE_PREFIX);
     let first = connector.as_mut().map(|config| Candidate { name: "default", is_explicit: is_explicit(plain), config });
     let rest = others.iter_mut().map(|NamedConnector { name, config, .. }| Candidate {
@@ -145,6 +148,27 @@ fn clashes(plain: Option<&ConnectorConfig>, others: &[NamedConnector]) -> Vec<St
         }
     }
     problems
+}
+
+/// A warning for each connector that publishes an outbox table to the same cluster as an earlier one.
+fn shared_outboxes(plain: Option<&ConnectorConfig>, others: &[NamedConnector]) -> Vec<String> {
+    let plain = plain.map(|config| ("default (from the top-level database settings)", config));
+    let all = plain.into_iter().chain(others.iter().map(|other| (other.name.as_str(), &other.config)));
+    let (mut readers, mut warnings) = (BTreeMap::new(), Vec::new());
+    for (name, config) in all.filter(|(_, config)| !config.capture.is_enabled()) {
+        let (url, database) = (&config.postgres, config.postgres.database());
+        for table in &config.tables {
+            let route = (url.host().to_lowercase(), url.port(), database, table, &config.bootstrap_servers);
+            let first = *readers.entry(route).or_insert(name);
+            if first != name {
+                warnings.push(format!(
+                    "the connectors {first} and {name} both publish table {table} of database {database} to the same \
+                     cluster, so each event is published twice. Remove one of them, or change its table.include.list"
+                ));
+            }
+        }
+    }
+    warnings
 }
 
 /// Whether two connectors share a name.

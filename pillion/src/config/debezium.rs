@@ -24,7 +24,7 @@ use std::ffi::OsString;
 
 use super::keys::{self, PUBLICATION_NAME, SLOT_NAME, SNAPSHOT};
 use super::properties::Pairs;
-use super::redaction;
+use super::{redaction, values};
 use known::Handling;
 use placeholders::Environment;
 
@@ -61,10 +61,14 @@ pub(super) struct Entry {
 
 /// Translates the keys of a Kafka Connect connector or of Debezium Server. Placeholders refer to the
 /// environment of the process. `text` is the file that the pairs come from.
-pub(super) fn translate(pairs: Pairs, text: &str) -> DebeziumFile {
+pub(super) fn translate(mut pairs: Pairs, text: &str) -> DebeziumFile {
     let environment = &environment();
     let is_server = pairs.keys().any(|key| server::is_key(key));
     let mut translation = Translation { is_server, text: text.to_owned(), ..Translation::default() };
+    pairs.retain(|name, value| {
+        let checked = values::check_single_line(value);
+        checked.map_err(|reason| translation.refuse(&redaction::key_name(name, value, text), reason)).is_ok()
+    });
     if is_server {
         server::load(pairs, environment, &mut translation);
     } else {

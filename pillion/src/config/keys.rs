@@ -165,6 +165,9 @@ const BROKER_KEYS: [Key; 3] = [
     },
 ];
 
+/// Kafka Connect's key for a chain of transforms, which users of Debezium try.
+pub(super) const TRANSFORMS: &str = "transforms";
+
 /// How like a known key an unknown one must be (Jaro-Winkler, 0 to 1) for the known one to be suggested.
 const SIMILARITY_MIN: f64 = 0.8;
 
@@ -228,6 +231,9 @@ fn kept(text: &str) -> &'static str {
 
 /// Words for an unknown key: the known one most like it, if any is.
 pub(crate) fn suggestion(key: &str) -> String {
+    if key.split('.').next() == Some(TRANSFORMS) {
+        return "only a Debezium file can have transforms. For ExtractNewRecordState, set flatten=true".to_owned();
+    }
     nearest(&key.to_ascii_lowercase(), KEYS.iter().map(|known| known.name.to_owned()))
 }
 

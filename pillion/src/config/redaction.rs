@@ -10,7 +10,7 @@ use super::{kafka, keys};
 pub(crate) const HIDDEN: &str = "********";
 
 /// Endings of the names of keys and URL parameters whose values are secret.
-const SECRET_NAMES: [&str; 15] = [
+const SECRET_NAMES: [&str; 16] = [
     "password",
     "passwd",
     "passphrase",
@@ -26,6 +26,7 @@ const SECRET_NAMES: [&str; 15] = [
     "keystore.key",
     "token.command",
     "scram.users",
+    "user.info",
 ];
 
 /// The longest key that is printed, in bytes.
@@ -49,6 +50,8 @@ impl Secrets {
             for part in [value].into_iter().chain(value.split(',')).chain(value.split([',', '=', ' '])) {
                 secrets.extend(assignment(part.trim()));
                 secrets.extend(user_information(part.trim()));
+                let mask = part.find("column.mask.hash.").map(|start| &part[start..]);
+                secrets.extend(mask.map(|mask| (mask.to_owned(), without_salt(mask))));
             }
         }
         Self(secrets)
@@ -135,7 +138,7 @@ pub(crate) fn is_printable_key(key: &str, has_value: bool) -> bool {
     }
     let dotted = key.to_ascii_lowercase().replace(['_', '-'], ".");
     let ending = format!(".{key}");
-    let mut known = keys::all().iter().map(|known| known.name).chain(kafka::broker_keys());
+    let mut known = keys::all().iter().map(|known| known.name).chain(kafka::broker_keys()).chain([keys::TRANSFORMS]);
     known.any(|known| is_misspelling(&dotted, known) || (has_value && known.ends_with(&ending)))
 }
 
@@ -181,6 +184,8 @@ mod tests {
             ("me:secret@host:9092", "********@host:9092"),
             ("http://host/{traceId}?API_KEY=a&b", "http://host/{traceId}?API_KEY=********"),
             ("shopdatabase.password = two words", "shopdatabase.password =********"),
+            ("shopbasic.auth.user.info=me:pw", "shopbasic.auth.user.info=********"),
+            ("acolumn.mask.hash.MD5.with.salt.pepper=t.c", "acolumn.mask.hash.MD5.with.salt.********"),
             ("-----BEGIN PRIVATE KEY-----\nMIIE", "********"),
         ] {
             assert_eq!(masked(value), expected);

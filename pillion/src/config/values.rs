@@ -10,11 +10,22 @@ use super::keys::{self, ADVERTISED_LISTENERS, BOOTSTRAP_SERVERS, LISTENERS, LOG_
 pub(crate) const CREDENTIALS_IN_ADDRESS: &str =
     "an address cannot have a user or a password; remove them, and use sasl.username and sasl.password for a cluster";
 
+/// Refuses a value that contains a line which hides a column or holds the registry's password. That line would have
+/// no effect, and messages about the value would reveal its secret.
+pub(super) fn check_single_line(value: &str) -> Result<(), &'static str> {
+    let keys = ["column.mask.hash.", "column.mask.with.", "column.truncate.to.", "column.exclude.list=", "user.info="];
+    match keys.iter().any(|key| value.contains(key)) {
+        true => Err("the value contains another setting; if its line ends with a backslash, remove that"),
+        false => Ok(()),
+    }
+}
+
 /// The value in the form that its key's parser takes.
 ///
 /// # Errors
 /// The reason why the value cannot be used; it does not repeat the value.
 pub(crate) fn normalized(key: &str, value: String) -> Result<String, &'static str> {
+    check_single_line(&value)?;
     let is_boolean = keys::all().iter().any(|known| known.name == key && known.kind == "boolean");
     let is_path = key == LOG_DIRS
         || key.ends_with(".location")

@@ -308,13 +308,21 @@ async fn a_file_without_the_router_captures_tables() {
         ("slot.name", "debezium"),
         ("publication.name", "dbz_publication"),
         ("topic.prefix", "shop"),
+        ("schema.name.adjustment.mode", "none"),
+        ("field.name.adjustment.mode", "none"),
     ];
     let server = as_server(&tables_file("max.batch.size=9")) + "debezium.format.schemas.enable=false";
     let server = read("application.properties", server).await;
     server.has(&defaults);
     server.has(&[("key.schemas.enable", "false"), ("value.schemas.enable", "false")]);
     assert!(server.stderr.contains("do not change the records: debezium.source.max.batch.size"), "{}", server.stderr);
+    for (list, warnings) in [("", 1), ("audit", 1), (".*", 0)] {
+        let Outcome { stderr, .. } =
+            read("c.properties", tables_file(&format!("message.prefix.exclude.list={list}"))).await;
+        assert_eq!(stderr.matches("message.prefix.exclude.list").count(), warnings, "{stderr}");
+    }
     for (lines, expected) in [
+        ("field.name.adjustment.mode=avro".to_owned(), &[("field.name.adjustment.mode", "avro")][..]),
         ("poll.interval.ms=5".to_owned(), &defaults[..]),
         (
             "table.include.list= schema.whitelist=a".to_owned(),
@@ -364,6 +372,17 @@ async fn a_key_that_would_change_a_tables_records_is_refused_by_name() {
     ] {
         let outcome = read("c.properties", tables_file(&format!("{context} {line}"))).await;
         outcome.is_refused_with(line.split_once('=').unwrap().0);
+    }
+}
+
+#[tokio::test]
+async fn a_line_that_a_stray_backslash_joins_to_a_value_is_refused_without_its_secret() {
+    let mask = format!("column.mask.hash.v2.SHA-256.with.salt.{SECRET}=public.events.email");
+    for swallowed in [mask, format!("value.converter.basic.auth.user.info=me:{SECRET}")] {
+        for line in ["column.exclude.list=a", "tasks.max=1", "transforms=flat"] {
+            let outcome = read("c.properties", tables_file(&format!("{line}\\ {swallowed}"))).await;
+            outcome.is_refused_with("ends with a backslash");
+        }
     }
 }
 

@@ -169,7 +169,7 @@ fn prefixes(assignments: &[&str]) -> (Vec<String>, Vec<String>) {
     let configuration = read(assignments).unwrap();
     let named = configuration.named_connectors.iter().map(|one| &one.config);
     let prefixes = configuration.connector.iter().chain(named).map(|config| config.message_prefix.clone());
-    (prefixes.collect(), configuration.warnings)
+    (prefixes.collect(), configuration.warnings.into_iter().filter(|one| one.contains("message.prefix")).collect())
 }
 
 #[test]
@@ -235,4 +235,23 @@ fn misplaced_keys_and_names_that_connectors_cannot_share_are_refused() {
     }
     assert!(problems(&[SHOP, "flatten=true"])[0].contains("flatten applies only to captured tables"));
     assert!(problems(&[SHOP, "table.include.list=events", CDC[0]])[0].starts_with("connector cdc: table.include.list"));
+}
+
+#[test]
+fn two_connectors_that_publish_one_outbox_to_one_cluster_get_a_warning() {
+    for (setting, expected) in [
+        ("on.error=skip", 1),
+        ("table.include.list=other", 0),
+        ("bootstrap.servers=other:9092", 0),
+        ("postgres.url=postgresql://shop@db/other", 0),
+    ] {
+        let warnings = read(&[SHOP, &format!("connector.events.{setting}")]).unwrap().warnings;
+        assert_eq!(warnings.iter().filter(|one| one.contains("published twice")).count(), expected, "{setting}");
+    }
+}
+
+#[test]
+fn the_transforms_key_points_to_flatten() {
+    let problem = problems(&[SHOP, "transforms=unwrap"]).remove(0);
+    assert!(problem.starts_with("transforms (--set transforms)") && problem.contains("flatten=true"), "{problem}");
 }

@@ -67,7 +67,18 @@ pub(super) fn translate(translation: &mut Translation) {
             other => other.to_owned(),
         };
     }
+    if !translation
+        .take("message.prefix.exclude.list")
+        .is_some_and(|(_, list)| list.split(',').any(|one| one.trim() == ".*"))
+    {
+        let warning = "Debezium publishes logical messages (pg_logical_emit_message) to <topic.prefix>.message, but a \
+                       table connector does not. If no consumer needs them, set message.prefix.exclude.list=.*";
+        translation.warn(warning.to_owned());
+    }
     translation.set_default(CAPTURE, "tables");
+    // Debezium adjusts no names by default, even for Avro.
+    translation.set_default("schema.name.adjustment.mode", "none");
+    translation.set_default("field.name.adjustment.mode", "none");
     transforms(translation);
     formats::translate(translation);
 }
