@@ -34,7 +34,7 @@ mod setup;
 mod source;
 mod status;
 
-pub use admin::snapshot::{SnapshotRequest, SnapshotRequestError, request_snapshot};
+pub use admin::snapshot::{SnapshotRequest, SnapshotRequestError, SnapshotRequested, request_snapshot};
 pub use capture::CaptureOptions;
 pub use config::{
     ConfigError, ConnectorConfig, Delivery, KafkaOptions, OnError, OnFailure, OnPartitionsChanged, SnapshotMode,

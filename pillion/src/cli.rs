@@ -59,7 +59,10 @@ Getting started:
   pillion doctor --postgres URL                check the setup and show how to fix problems
   pillion run --postgres URL                   publish the outbox to a broker on 127.0.0.1:9092
   pillion consume outbox.event.order --read-committed --wait
+
+Capturing the changes of ordinary tables:
   pillion run --postgres URL --capture tables --table public.customers --auto-init
+  pillion consume pillion.public.customers --read-committed --wait
 
 Settings:    flags override PILLION_* variables, which override --config FILE
 Logs:        on standard error; PILLION_LOG=error|warn|info|debug, PILLION_LOG_FORMAT=human|json

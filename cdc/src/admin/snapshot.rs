@@ -30,6 +30,16 @@ pub enum SnapshotRequest {
     Stop,
 }
 
+/// A request was sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum SnapshotRequested {
+    /// There is nothing to report.
+    Sent,
+    /// The requested range has no rows at present.
+    NoRows,
+}
+
 /// A request was not sent.
 #[derive(Debug, Error)]
 #[non_exhaustive]
@@ -50,7 +60,7 @@ pub async fn request_snapshot(
     config: &ConnectorConfig,
     table: &TableName,
     request: &SnapshotRequest,
-) -> Result<(), SnapshotRequestError> {
+) -> Result<SnapshotRequested, SnapshotRequestError> {
     let refused = |reason| Err(SnapshotRequestError::Refused(reason));
     if !config.capture.is_enabled() {
         return refused("the connector reads an outbox. Use `pillion outbox republish` to publish it again".into());
@@ -67,17 +77,19 @@ pub async fn request_snapshot(
             config.publication
         ));
     };
+    let mut outcome = SnapshotRequested::Sent;
     match request {
         SnapshotRequest::Start { from, to } => {
             [message.from, message.to] = [from, to].map(|key| (!key.is_empty()).then(|| key.clone()));
-            if let Err(reason) = try_read(config, &control, captured, &message).await {
-                return refused(format!("table {table} cannot be snapshotted: {reason}"));
+            match try_read(config, &control, captured, &message).await {
+                Ok(found) => outcome = found,
+                Err(reason) => return refused(format!("table {table} cannot be snapshotted: {reason}")),
             }
         }
         SnapshotRequest::Stop => message.stop = true,
     }
     let emitted = control.client().batch_execute(&emit_statement(REQUEST_PREFIX, &message.encode())).await;
-    emitted.or_else(|error| {
+    emitted.map(|()| outcome).or_else(|error| {
         let reason = error.as_db_error().map_or_else(|| causes::text(&error), |refusal| refusal.message().to_owned());
         refused(format!(
             "the request cannot be written: {reason}. It needs the primary server, and EXECUTE on pg_logical_emit_message"
@@ -91,15 +103,16 @@ async fn try_read(
     control: &Control,
     table: &CapturedTable,
     request: &Request,
-) -> Result<(), String> {
+) -> Result<SnapshotRequested, String> {
     let key = &scan_index(table).ok_or(NO_KEY)?.columns;
     let with_key = |reason| format!("{reason}. The key is ({})", key.join(", "));
     request.check_keys(key.len()).map_err(with_key)?;
     let (lower, upper) = (request.from.clone().map_or(Bound::Unbounded, Bound::Included), request.to.clone());
     let read = Read { id: 0, table: Arc::new(table.clone()), order: None, lower, upper, wait: Wait::Nothing };
     match Reader::new(config, control.url(), Some(1)).read(&read).await {
+        Ok(first) if first.rows.is_empty() => Ok(SnapshotRequested::NoRows),
         // The connector waits until these have passed.
-        Ok(_) | Err(Failure::TableChanged | Failure::OrderChanged | Failure::Locked) => Ok(()),
+        Ok(_) | Err(Failure::TableChanged | Failure::OrderChanged | Failure::Locked) => Ok(SnapshotRequested::Sent),
         Err(Failure::InvalidKey) => Err(with_key("a bound is not a valid value of its column")),
         Err(Failure::Other(reason)) => Err(reason),
     }

@@ -1,4 +1,4 @@
-//! `pillion cdc`: the outbox connector alone.
+//! `pillion cdc`: the connector alone.
 
 mod snapshot;
 
@@ -11,7 +11,7 @@ use super::process::{self, Kind};
 use crate::config::Parts;
 use crate::{sidecar, signals};
 
-/// Run only the outbox connector, publishing to pillion or any Kafka cluster
+/// Run only the connector, publishing an outbox or table changes to pillion or any Kafka cluster
 #[derive(Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = true,
@@ -20,14 +20,16 @@ Examples:
   pillion cdc --postgres postgresql://shop:secret@localhost/shop --bootstrap 127.0.0.1:9092
   pillion cdc --postgres URL --bootstrap kafka-1:9092,kafka-2:9092 --table orders.outbox
   pillion cdc --postgres URL --set 'route.topic.replacement=events.${routedByValue}'
+  pillion cdc --postgres URL --capture tables --table public.customers --auto-init
 
 To run several connectors in one process, give each a table in the --config file:
   [connector.orders]
   postgres.url = \"postgresql://…/orders\"
 Each inherits the top-level settings and gets its own slot, here pillion_orders.
 
-The database needs wal_level=logical, a publication with the outbox table, and a replication slot.
-`pillion outbox init --apply` creates them, and so does --auto-init at startup.
+The database needs wal_level=logical, a publication and a replication slot. --auto-init creates the
+last two at startup. To create them beforehand, run `pillion outbox init --apply` for an outbox, or
+`pillion cdc init --apply` for captured tables.
 
 A connector's fatal error ends the process. With --set on.failure=pause the connector is retried
 instead, and the other connectors keep running."

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use clap::Args;
-use pillion_cdc::ConnectorConfig;
+use pillion_cdc::{ConnectorConfig, PostgresUrl};
 use pillion_client::SecurityConfig;
 
 use super::cluster::BOOTSTRAP_ALIASES;
@@ -147,6 +147,19 @@ impl ConnectorsFlags {
             }
         }
     }
+}
+
+/// Refuses a `--postgres` that the connector's own section overrides, so that a command never acts on another database.
+pub(super) fn check_database(source: &SourceFlags, Chosen { name, config }: &Chosen) -> Result<()> {
+    let given = source.postgres.as_deref().and_then(|url| url.parse::<PostgresUrl>().ok());
+    if given.is_some_and(|given| given.to_string() != config.postgres.to_string()) {
+        bail!(
+            "--postgres does not apply to connector {name}, which has its own database, {}. Remove --postgres, or add \
+             --connector {name} to override that database",
+            config.postgres
+        );
+    }
+    Ok(())
 }
 
 /// Prints the warnings about Kafka's and Debezium's settings to standard error.

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::Result;
-use clap::Args;
+use clap::{Arg, Args};
 
 use super::cluster::BOOTSTRAP_ALIASES;
 use crate::config::{self, Configuration, Layers, Parts};
@@ -158,5 +158,16 @@ impl SourceFlags {
         if !self.tables.is_empty() {
             layers.add_flag("--table", config::TABLE_INCLUDE_LIST, self.tables.join(","));
         }
+    }
+}
+
+/// Gives a flag of [`SourceFlags`] the help for a command that works only on table connectors.
+pub(super) fn with_table_help(flag: Arg) -> Arg {
+    match flag.get_id().as_str() {
+        "capture" => flag.hide(true),
+        "slot" => flag.help("Replication slot [default: pillion_tables]"),
+        "publication" => flag.help("Publication [default: pillion_tables]"),
+        "tables" => flag.help("Table to capture; can be repeated"),
+        _ => flag,
     }
 }

@@ -8,7 +8,7 @@ use super::process::{self, Kind};
 use crate::config::Parts;
 use crate::{initial_topics, sidecar, signals};
 
-/// Run the broker and the connector together
+/// Run the broker and the connector together, publishing an outbox or table changes
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -18,8 +18,8 @@ Examples:
   pillion run --postgres URL --listener DOCKER://0.0.0.0:9094=pillion:9094
 
 Once the broker is ready, its address is the first line on standard output. Ctrl-C and SIGTERM
-stop the connector, then the broker. See `pillion outbox init --help` for the database setup, and
-`pillion broker --help` for listeners.
+stop the connector, then the broker. For the database setup, see `pillion outbox init --help`, or
+`pillion cdc init --help` for captured tables. For listeners, see `pillion broker --help`.
 
 A connector's fatal error ends the process. With --set on.failure=pause the connector is retried
 instead, and the broker and the other connectors keep running.")]

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::console::get;
 use super::paused::{Running, insert};
+use super::sidecar::output;
 
 const TABLES: &str = "CREATE TABLE customers (id int PRIMARY KEY, email text);
                       CREATE TABLE orders (id int PRIMARY KEY);
@@ -44,8 +45,11 @@ async fn a_table_connector_runs_beside_an_outbox_and_reports_its_tables() -> Res
     assert_eq!(tables[0]["changes"], json!({ "create": 0, "update": 2, "delete": 1, "truncate": 0, "read": 2 }));
     assert_eq!([&tables[0]["connector"], &tables[0]["topic"]], ["cdc", "pillion.public.customers"]);
     assert_eq!(tables[1]["table"], "public.orders");
-    let screen = pillion.command(&["status", "--console", &pillion.console]).await?;
-    assert!(screen.contains("2 captured tables") && screen.contains("completed, 2 rows"), "{screen}");
+    wait_for("the tables on the status screen", || async {
+        let screen = pillion.command(&["status", "--console", &pillion.console]).await?;
+        Ok((screen.contains("2 captured tables") && screen.contains("completed, 2 rows")).then_some(()))
+    })
+    .await?;
     let metrics = get(&pillion.console, "/metrics").await?;
     for series in [
         r#"pillion_table_changes_total{connector="cdc",table="public.customers",operation="update"} 2"#,
@@ -92,4 +96,41 @@ async fn a_user_sees_only_the_tables_whose_topics_it_may_describe() -> Result<()
     let tables = until_listed(&pillion, &[&eve], |tables| tables[0].is_object()).await?;
     assert_eq!((&tables[0]["table"], &tables[1]), (&json!("public.orders"), &Value::Null));
     pillion.program.terminate().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_with_only_a_url_find_the_table_connector() -> Result<()> {
+    let postgres = Server::start().await?;
+    postgres.connect().await?.batch_execute(TABLES).await?;
+    let mut pillion = Running::start(&postgres, &["--auto-init", "--capture=tables", "--table=customers"]).await?;
+    pillion.until_ready().await?;
+    let database = format!("--postgres={}", postgres.url());
+    wait_for("the connector's slot in the status", || async {
+        let document = pillion.command(&["status", "--json", "--console", &pillion.console, &database]).await?;
+        let connector = serde_json::from_str::<Value>(&document)?["connectors"][0].take();
+        Ok((connector["slot"] == "pillion_tables" && connector["state"] == "streaming").then_some(()))
+    })
+    .await?;
+
+    let (_, report, _) = output(&["doctor", &database, "--bootstrap", pillion.program.first_line()]).await?;
+    assert!(report.contains("--capture tables") && !report.contains("public.outbox published"), "{report}");
+    for (range, is_empty) in [(["--from=2", "--to=1"], true), (["--from=2", "--to=2"], false)] {
+        let (code, _, stderr) = output(&["cdc", "snapshot", "customers", &database, range[0], range[1]]).await?;
+        assert_eq!((code, stderr.contains("has no rows")), (0, is_empty), "{stderr}");
+    }
+    pillion.program.terminate().await
+}
+
+#[tokio::test]
+async fn a_postgres_flag_that_the_connector_would_ignore_is_refused() -> Result<()> {
+    let directory = tempfile::tempdir()?;
+    let file = directory.path().join("pillion.toml");
+    let section = "capture = 'tables'\ntable.include.list = 't'\npostgres.url = 'postgresql://me@127.0.0.1:1/shop'";
+    std::fs::write(&file, format!("[connector.shop]\n{section}"))?;
+    let flags = ["--config", &file.to_string_lossy(), "--postgres=postgresql://me@127.0.0.1:1/other"];
+    for command in [["cdc", "init", "--apply"], ["cdc", "snapshot", "t"]] {
+        let (code, _, stderr) = output(&[command, flags].concat()).await?;
+        assert!(code == 1 && stderr.contains("add --connector shop"), "{stderr}");
+    }
+    Ok(())
 }

@@ -4,17 +4,17 @@ use std::io::Write;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use pillion_cdc::{ConnectorConfig, SnapshotRequest, TableName, request_snapshot};
+use pillion_cdc::{ConnectorConfig, SnapshotRequest, SnapshotRequested, TableName, request_snapshot};
 use serde_json::json;
 
-use crate::cli::connectors::{ConnectorsFlags, listed, print_warnings};
-use crate::cli::flags::{ConfigurationFlags, SourceFlags};
+use crate::cli::connectors::{ConnectorsFlags, check_database, listed, print_warnings};
+use crate::cli::flags::{ConfigurationFlags, SourceFlags, with_table_help};
 use crate::cli::process::{self, Kind};
 use crate::config::{self, Configuration, Parts};
 
 /// Publish the current rows of a captured table again, or stop its snapshot
 #[derive(Debug, Args)]
-#[command(after_help = "\
+#[command(mut_args = with_table_help, after_help = "\
 Examples:
   pillion cdc snapshot public.customers --postgres URL
   pillion cdc snapshot orders --from 1000 --to 1999 --config pillion.toml
@@ -62,7 +62,9 @@ impl Snapshot {
         };
         let request = if stop { SnapshotRequest::Stop } else { SnapshotRequest::Start { from, to } };
         process::run(Kind::Tool, async {
-            request_snapshot(&config, &table, &request).await?;
+            if request_snapshot(&config, &table, &request).await? == SnapshotRequested::NoRows {
+                writeln!(std::io::stderr(), "warning: {table} has no rows in the requested range")?;
+            }
             Ok(writeln!(std::io::stdout(), "{report}")?)
         })
     }
@@ -85,6 +87,7 @@ impl Snapshot {
                 "the configuration has no connector with capture=tables. To publish an outbox's rows again, run `pillion outbox republish`"
             );
         }
-        Ok(ConnectorsFlags::only(chosen)?.config)
+        let one = ConnectorsFlags::only(chosen)?;
+        check_database(&self.source, &one).map(|()| one.config)
     }
 }

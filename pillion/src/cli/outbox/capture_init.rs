@@ -9,14 +9,15 @@ use pillion_cdc::outbox::{self, Setup};
 use serde_json::json;
 
 use super::init::{require_none, summary};
-use crate::cli::flags::{ConfigurationFlags, SourceFlags};
+use crate::cli::connectors::{check_database, listed};
+use crate::cli::flags::{ConfigurationFlags, SourceFlags, with_table_help};
 use crate::cli::process::{self, Kind};
 use crate::cli::text::escaped;
 use crate::config::{CAPTURE, Parts};
 
 /// Print or run the SQL that creates the publication and replication slot for captured tables
 #[derive(Debug, Args)]
-#[command(after_help = "\
+#[command(mut_args = with_table_help, after_help = "\
 Examples:
   pillion cdc init --postgres URL --table public.customers             print the SQL
   pillion cdc init --postgres URL --table public.customers --apply     run it
@@ -78,10 +79,10 @@ impl Init {
             }
             self.source.add_to(layers);
         })?;
-        let named = configuration.named_connectors.into_iter().map(|named| named.config);
-        let mut connectors = configuration.connector.into_iter().chain(named).filter(|one| one.capture.is_enabled());
+        let all = listed(configuration, "default".to_owned());
+        let mut connectors = all.into_iter().filter(|one| one.config.capture.is_enabled());
         match (connectors.next(), connectors.next()) {
-            (Some(config), None) => Ok(config),
+            (Some(one), None) => check_database(&self.source, &one).map(|()| one.config),
             (None, _) => bail!("no connector has capture=tables. Set up an outbox with `pillion outbox init`"),
             _ => bail!("the configuration has several connectors with capture=tables; name one with --connector"),
         }
