@@ -10,7 +10,7 @@ use crate::postgres::TableName;
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub(crate) enum LayoutError {
     #[error(
-        "the changes of {table} lack the key column {column}. Publish that column, or select columns that the changes have with message.key.columns"
+        "the changes of {table} lack the key column {column}. Publish that column, or select columns that the changes have with message.key.columns. If another column of that name has replaced it, reword the entry, for example by putting the name in parentheses"
     )]
     MissingKey { table: TableName, column: String },
     #[error(

@@ -12,6 +12,7 @@ use super::relay::Relay;
 use super::start;
 use super::stream::{Beginning, Stream, Via};
 use super::waiting::Waiting;
+use crate::capture::snapshot;
 use crate::config::{ConnectorConfig, Delivery, OnError, SnapshotMode};
 use crate::postgres::{Lsn, ServerIdentity, pace};
 use crate::progress::{Progress, SourceName, StartError};
@@ -438,6 +439,10 @@ impl<S: ReplicationSource, C: Cluster> Engine<S, C> {
         progress: Option<&Progress>,
         other_system: Option<&str>,
     ) -> Result<Progress, ConnectorError> {
+        // Hidden columns stay hidden even if the operator discards the progress.
+        if let Some(state) = progress.and_then(Progress::table_state).and_then(snapshot::State::decode) {
+            self.config.capture.restore_selected_columns(state.selected_columns());
+        }
         let mut published = if self.config.delivery == Delivery::AtLeastOnce {
             let end_lsn = self.resume.as_ref().map_or(Lsn::ZERO, |resume| resume.position(server));
             Progress { snapshot: self.table_state.clone(), ..Progress::up_to(server, end_lsn) }

@@ -7,6 +7,9 @@ use crate::config::ConnectorConfig;
 use crate::postgres::quoting::{array, identifier, literal};
 use crate::postgres::{Client, ControlError};
 
+/// Each table is in the progress record, which must stay below 1 MiB.
+const TABLES_MAX: usize = 5000;
+
 /// A failed check.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Problem {
@@ -80,6 +83,10 @@ pub(crate) async fn check(
         client.query_one("select current_setting('server_version_num')::int / 10000", &[]).await?.try_get(0)?;
     let mut problems = Vec::from_iter(publication(config, tables));
     let mut add = |check, scope, message| problems.push(Problem { check, scope, message });
+    if tables.catalog.tables.len() > TABLES_MAX {
+        let message = format!("the lists select more than {TABLES_MAX} tables. Divide them among several connectors");
+        add(Check::Tables, Scope::Connector, message);
+    }
     for entry in &tables.catalog.unmatched {
         add(
             Check::Tables,

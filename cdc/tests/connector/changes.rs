@@ -453,6 +453,21 @@ async fn a_hidden_column_that_is_renamed_stays_hidden_after_a_restart() -> Resul
 }
 
 #[tokio::test]
+async fn a_renamed_column_stays_hidden_when_a_new_slot_is_adopted() -> Result<()> {
+    let table = "create table items (id int primary key, secret text, old_secret text)";
+    let (setup, hidden) = (Setup::new(table, Rules::default()).await?, ("column.exclude.list", ".*secret"));
+    setup.finish(setup.start(&[hidden]).await, 1).await?;
+    until_true(&setup.client, "select not active from pg_replication_slots").await?;
+    setup
+        .run(&["select pg_drop_replication_slot('pillion_tables')", "alter table items rename secret to note"])
+        .await?;
+    setup.run(&["select pg_create_logical_replication_slot('pillion_tables', 'pgoutput')"]).await?;
+    let error = halt(setup.config(&[hidden, ("adopt.slot", "true")]), &setup.recorder).await?;
+    assert!(error.contains("public.items.note is neither masked nor excluded"), "{error}");
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_detached_partition_keeps_its_masked_columns_hidden() -> Result<()> {
     let tables = "create table items (id int primary key, note text) partition by range (id);
         create table items_1 partition of items for values from (0) to (10);

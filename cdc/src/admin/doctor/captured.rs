@@ -22,7 +22,9 @@ impl Found {
         let mut problems = captured::check(client, config, &tables).await?;
         problems.extend(captured::slot(client, &config.slot).await?.map(|(_, problem)| problem));
         for problem in problems {
-            self.of(problem.check, Verdict::Failed, problem.message);
+            // The connector accepts an entry whose column was dropped, which only its progress shows.
+            let is_undecided = problem.scope == captured::Scope::UnusedEntry;
+            self.of(problem.check, if is_undecided { Verdict::Warning } else { Verdict::Failed }, problem.message);
         }
         let names: Vec<String> = tables.catalog.tables.iter().map(|table| table.name().to_string()).collect();
         let owner = if setup::may_extend(&tables) { "" } else { "; --auto-init adds no tables to it" };

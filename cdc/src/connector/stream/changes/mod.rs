@@ -16,7 +16,6 @@ use tokio::sync::watch;
 
 use super::reader::Reader;
 use super::writer::Writer;
-use crate::capture::snapshot::State;
 use crate::capture::{CONTEXT_PREFIX, Transaction, default_key};
 use crate::catalog::{CapturedTable, CapturedTables};
 use crate::config::ConnectorConfig;
@@ -68,9 +67,6 @@ impl<'a> ChangeHandler<'a> {
         let (url, tables) =
             (reader.session().url().unwrap_or(&config.postgres).clone(), reader.session().captured_tables());
         let state = writer.sent().table_state().filter(|state| !state.is_empty());
-        if let Some(state) = state.and_then(State::decode) {
-            config.capture.restore_selected_columns(state.selected_columns());
-        }
         // Only the progress tells a renamed or dropped column from one that the options never matched.
         if let Some(error) = config.capture.check_tables(&tables.borrow()).into_iter().next() {
             return Err(Ended::Fatal(ConnectorError::other(error)));
