@@ -22,7 +22,7 @@ pub enum ConnectorError {
     /// The database is not set up for it.
     #[error("the database is not ready: {}", list(.0))]
     Checks(Vec<CheckFailure>),
-    /// Postgres says no for good, or a table connector has an error that no other variant describes.
+    /// PostgreSQL refuses permanently, or a table connector has an error that no other variant describes.
     #[error(transparent)]
     Postgres(Box<dyn Error + Send + Sync>),
     /// The broker says no for good.
