@@ -8,7 +8,7 @@ with = tests/peers/with.sh $(1) --
 with-if-asked = $(if $(filter-out 0 no false,$(PEERS)),$(call with,$(1)))
 
 .DEFAULT_GOAL := help
-.PHONY: help demo build test test-needs test-portable lint lint-text soak format bench bench-cdc bench-capture bench-tracing backlog build-bench kubernetes simulate fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances schema-registry mirror bench-features
+.PHONY: help demo build test test-needs test-portable lint lint-text soak format bench bench-compare bench-cdc bench-capture bench-tracing backlog build-bench kubernetes simulate fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances schema-registry mirror bench-features
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:[^#]*## /\t/' | expand -t 18
@@ -63,6 +63,12 @@ BENCH = $(BUILD)/release/pillion-bench
 
 bench: build-bench ## Benchmark the broker; PEERS=1 compares with Apache Kafka; QUICK=1 for a short run
 	@$(call with-if-asked,kafka) $(BENCH) suite --directory $(BUILD)/bench $(if $(filter-out 0 no false,$(QUICK)),--quick) $(BENCH_FLAGS)
+
+bench-compare: ## Compare with tuned Debezium and Apache Kafka: latency, backlog, broker, saga and memory; PEERS=0 for pillion alone; QUICK=1
+	$(CARGO) build --release --package pillion --package pillion-bench --package pillion-saga --package pillion-tests --bins --example saga_load
+	@$(if $(filter 0 no false,$(PEERS)),$(BENCH) compare --without-peers,$(call with,kafka debezium) $(BENCH) compare) \
+		--directory $(BUILD)/bench --saga-load $(BUILD)/release/examples/saga_load \
+		$(if $(filter-out 0 no false,$(QUICK)),--rounds 1 --seconds 1) $(BENCH_COMPARE_FLAGS)
 
 bench-cdc: build-bench ## Benchmark the connector against the walsender alone; PEERS=1 compares with Apache Kafka and Debezium; QUICK=1
 	@$(call with-if-asked,kafka debezium) $(BENCH) cdc --directory $(BUILD)/bench $(if $(filter-out 0 no false,$(QUICK)),--quick) $(BENCH_CDC_FLAGS)

@@ -10,9 +10,11 @@ pub(crate) mod capture;
 mod consumer;
 mod database;
 mod drain;
+mod kcat;
 mod kill;
 mod latency;
 mod life;
+pub(crate) mod pipeline;
 mod relay;
 mod scale;
 mod table;
@@ -190,15 +192,19 @@ impl CdcSuite {
 /// Pillion, and the peers that the environment names.
 fn ways(directory: &Path, pillion: Option<&Path>, delivery: Delivery) -> Result<Ways> {
     let kafka = Kafka::from_environment()?.map(Program::Kafka);
-    let debezium = std::env::var_os("DEBEZIUM").filter(|program| !program.is_empty()).map(PathBuf::from);
     if kafka.is_none() {
         eprintln!("Apache Kafka is not measured: run make with PEERS=1, or set KAFKA_HOME.");
     }
-    Ways::new(directory.to_owned(), Program::pillion(pillion)?, kafka, debezium, delivery)
+    Ways::new(directory.to_owned(), Program::pillion(pillion)?, kafka, debezium_from_environment(), delivery)
+}
+
+/// The program that `DEBEZIUM` names.
+pub(crate) fn debezium_from_environment() -> Option<PathBuf> {
+    std::env::var_os("DEBEZIUM").filter(|program| !program.is_empty()).map(PathBuf::from)
 }
 
 /// The sides in an order that changes from round to round.
-fn in_turn(round: usize, mut sides: Vec<Side>) -> Vec<Side> {
+pub(crate) fn in_turn<T>(round: usize, mut sides: Vec<T>) -> Vec<T> {
     if round.is_multiple_of(2) {
         sides.reverse();
     }

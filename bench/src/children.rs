@@ -15,15 +15,19 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
 
+use crate::process::Process;
+
 /// How long a child may take to end when asked to.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(60);
 /// How long killed processes may take to be gone.
 const KILL_WAIT_MAX: Duration = Duration::from_secs(10);
 
-static LEFTOVERS: Mutex<Leftovers> = Mutex::new(Leftovers { children: Vec::new(), folders: Vec::new() });
+static LEFTOVERS: Mutex<Leftovers> =
+    Mutex::new(Leftovers { children: Vec::new(), paused: Vec::new(), folders: Vec::new() });
 
 struct Leftovers {
     children: Vec<Pid>,
+    paused: Vec<Pid>,
     folders: Vec<Folder>,
 }
 
@@ -62,7 +66,7 @@ pub(crate) fn end_all_on_signals() -> Result<()> {
 
 fn end_all() {
     let leftovers = leftovers();
-    for child in &leftovers.children {
+    for child in leftovers.children.iter().chain(&leftovers.paused) {
         // It may have ended by itself.
         let _ = kill_process_group(*child, Signal::KILL);
     }
@@ -95,9 +99,17 @@ impl Child {
     ///
     /// # Errors
     /// When it cannot be started.
-    pub(crate) fn start(name: &str, mut command: Command, log: &Path) -> Result<Self> {
-        let output = File::options().create(true).append(true).open(log)?;
-        command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).process_group(0);
+    pub(crate) fn start(name: &str, command: Command, log: &Path) -> Result<Self> {
+        Self::start_with_output(name, command, File::options().create(true).append(true).open(log)?.into(), log)
+    }
+
+    /// As [`Child::start`], but only its standard error goes to `log`.
+    ///
+    /// # Errors
+    /// When it cannot be started.
+    pub(crate) fn start_with_output(name: &str, mut command: Command, output: Stdio, log: &Path) -> Result<Self> {
+        let errors = File::options().create(true).append(true).open(log)?;
+        command.stdin(Stdio::null()).stdout(output).stderr(errors).process_group(0);
         // Held, so that a signal does not come between the start and the registration.
         let mut leftovers = leftovers();
         let process = command
@@ -174,6 +186,33 @@ impl Drop for Child {
         {
             eprintln!("pillion-bench: {error:#}");
         }
+    }
+}
+
+/// A process group that gets no CPU time until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Paused(Pid);
+
+impl Paused {
+    /// Stops the group of which this process is the leader.
+    ///
+    /// # Errors
+    /// When there is no such group.
+    pub(crate) fn new(leader: Process) -> Result<Self> {
+        let pid = Pid::from_raw(leader.id().cast_signed()).context("0 is not a process id")?;
+        let mut leftovers = leftovers();
+        kill_process_group(pid, Signal::STOP).with_context(|| format!("cannot pause process {}", leader.id()))?;
+        leftovers.paused.push(pid);
+        Ok(Self(pid))
+    }
+}
+
+impl Drop for Paused {
+    fn drop(&mut self) {
+        let mut leftovers = leftovers();
+        // It may have been killed meanwhile.
+        let _ = kill_process_group(self.0, Signal::CONT);
+        leftovers.paused.retain(|paused| *paused != self.0);
     }
 }
 

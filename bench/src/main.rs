@@ -9,6 +9,7 @@
 //! backlog             `make backlog`: a full log in little memory, read back and checked
 //! cdc                 `make bench-cdc`: the outbox connector beside the walsender alone, Kafka and Debezium
 //! cdc::capture        `make bench-capture`: table capture on pgbench's tables, beside Debezium
+//! compare             `make bench-compare`: the headline figures, as ratios to tuned Debezium and Apache Kafka
 //! tracing             `make bench-tracing`: broker and connector with tracing off, at 1 % and at 100 %
 //! ```
 //!
@@ -20,12 +21,14 @@ mod backlog;
 mod batch;
 mod cdc;
 mod children;
+mod compare;
 mod connection;
 mod coordinator;
 mod figures;
 mod latency;
 mod limits;
 mod load;
+mod memory;
 mod null;
 mod process;
 mod server;
@@ -74,6 +77,7 @@ enum Command {
     Cdc(cdc::CdcSuite),
     Capture(cdc::capture::CaptureSuite),
     Tracing(tracing::TracingSuite),
+    Compare(compare::Comparison),
 }
 
 fn main() -> ExitCode {
@@ -109,6 +113,7 @@ fn run(line: CommandLine) -> Result<()> {
         Command::Cdc(suite) => return suite.run(),
         Command::Capture(suite) => return suite.run(),
         Command::Tracing(suite) => return suite.run(),
+        Command::Compare(comparison) => return comparison.run(),
     };
     print(&figures?, line.json);
     Ok(())

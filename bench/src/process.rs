@@ -23,6 +23,11 @@ impl Process {
         Self::new(std::process::id())
     }
 
+    /// Its id.
+    pub(crate) fn id(self) -> u32 {
+        self.pid
+    }
+
     /// User and system time so far.
     ///
     /// Threads' own clocks count nanoseconds but forget threads that have ended; the process's count those too, in

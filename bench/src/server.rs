@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-pub(crate) use self::kafka::Kafka;
+pub(crate) use self::kafka::{KAFKA_PAUSE_SETTING, Kafka};
 use crate::children::Child;
 use crate::connection::Connection;
 use crate::load::Target;

@@ -2,7 +2,7 @@
 //!
 //! First as many orders as go through, of which only so many are under way at a time, until the last one's mail is sent, and what of the processor each process took for
 //! one; then so many a second, with the time from the request until the order service knows that the mail is sent. Spans
-//! are all kept and received in this process.
+//! are all kept and received in this process. A rate of 0 skips the second part.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -54,6 +54,9 @@ async fn main() -> Result<()> {
     let per_second = |time: Duration| orders as f64 / time.as_secs_f64();
     println!("{orders} orders: taken at {:.0}/s, done at {:.0}/s", per_second(taken), per_second(done));
     Processors::look(&saga)?.print_since(&before, orders);
+    if rate == 0 {
+        return Ok(());
+    }
 
     let mut began = Vec::new();
     let mut interval = tokio::time::interval(Duration::from_micros(1_000_000 / rate));

@@ -9,9 +9,9 @@ const PAYLOAD_BYTES: usize = 500;
 /// The slot that keeps the backlog; sides drain copies of it.
 const BASE_SLOT: &str = "backlog";
 /// Keys among which rows are spread.
-const KEYS: u64 = 10_000;
+pub(super) const KEYS: u64 = 10_000;
 /// The aggregate type of all rows.
-const AGGREGATE: &str = "order";
+pub(super) const AGGREGATE: &str = "order";
 /// The topic their events go to.
 pub(super) const TOPIC: &str = "outbox.event.order";
 

@@ -124,7 +124,7 @@ pub(super) fn events(header: &BatchHeader, batch: &Bytes) -> Result<Vec<Event>> 
 }
 
 /// The number `n` at the front of a payload, whether or not JSON was written with blanks.
-fn number(payload: &[u8]) -> Result<u64> {
+pub(super) fn number(payload: &[u8]) -> Result<u64> {
     let front = String::from_utf8_lossy(&payload[..payload.len().min(64)]);
     let digits = front.split_once(r#""n":"#).map(|(_, rest)| rest.trim_start());
     let digits: Option<String> = digits.map(|digits| digits.chars().take_while(char::is_ascii_digit).collect());

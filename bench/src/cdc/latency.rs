@@ -96,7 +96,7 @@ fn own_transaction(address: &str) -> Result<f64> {
 }
 
 /// When each row came first, once so many have come.
-fn receive(relay: &mut Relay<'_>, consumer: &mut Consumer, rows: u64) -> Result<HashMap<u64, Instant>> {
+fn receive(relay: &mut Relay, consumer: &mut Consumer, rows: u64) -> Result<HashMap<u64, Instant>> {
     let mut received = HashMap::with_capacity(rows as usize);
     let mut last = Instant::now();
     while (received.len() as u64) < rows {

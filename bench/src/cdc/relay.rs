@@ -17,7 +17,7 @@ use crate::suite::results::Side;
 use crate::tracing::Telemetry;
 
 /// How each side is started.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Ways {
     directory: PathBuf,
     pillion: PathBuf,
@@ -26,6 +26,8 @@ pub(super) struct Ways {
     debezium: Option<PathBuf>,
     /// Debezium's properties that differ from its defaults, as `KEY=VALUE`.
     pub(super) debezium_settings: &'static [&'static str],
+    /// Settings of the broker that differ from its defaults.
+    pub(super) broker_settings: Vec<(String, String)>,
     delivery: Delivery,
     telemetry: Telemetry,
 }
@@ -48,6 +50,7 @@ impl Ways {
             kafka,
             debezium,
             debezium_settings: &[],
+            broker_settings: Vec::new(),
             delivery,
             telemetry,
         })
@@ -74,8 +77,8 @@ impl Ways {
 }
 
 /// A running broker with an empty topic and, once it is started, a connector.
-pub(super) struct Relay<'a> {
-    ways: &'a Ways,
+pub(super) struct Relay {
+    ways: Ways,
     side: Side,
     slot: String,
     url: String,
@@ -87,18 +90,19 @@ pub(super) struct Relay<'a> {
     folder: OwnFolder,
 }
 
-impl<'a> Relay<'a> {
+impl Relay {
     /// Starts the side's broker; its connector will stream from `slot`.
-    pub(super) fn start(ways: &'a Ways, side: Side, database: &Database, slot: &str) -> Result<Self> {
+    pub(super) fn start(ways: &Ways, side: Side, database: &Database, slot: &str) -> Result<Self> {
         let folder = OwnFolder::data(&ways.directory, &format!("cdc-{}", side.name()))?;
         // Each as it is by default: ours syncs, Kafka does not.
         let durability = if side == Side::Pillion { Durability::Synced } else { Durability::Written };
-        let broker =
-            ways.broker(side)?.start_with(folder.path(), durability, ways.telemetry.broker_settings(), |command| {
-                ways.telemetry.told_to(command)
-            })?;
+        let mut settings = ways.telemetry.broker_settings().to_vec();
+        settings.extend(ways.broker_settings.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+        let broker = ways
+            .broker(side)?
+            .start_with(folder.path(), durability, &settings, |command| ways.telemetry.told_to(command))?;
         Ok(Self {
-            ways,
+            ways: ways.clone(),
             side,
             slot: slot.to_owned(),
             url: database.url(),
@@ -115,6 +119,11 @@ impl<'a> Relay<'a> {
         self.broker.address()
     }
 
+    /// The path of a program's log.
+    pub(super) fn log(&self, program: &str) -> PathBuf {
+        self.folder.path().join(format!("{program}.log"))
+    }
+
     /// A consumer of the new topic.
     pub(super) fn consumer(&self) -> Result<Consumer> {
         Consumer::of_new_topic(self.broker.address(), TOPIC)
@@ -122,15 +131,13 @@ impl<'a> Relay<'a> {
 
     /// Starts the connector, or starts it again.
     pub(super) fn start_connector(&mut self) -> Result<()> {
-        let log = self.folder.path().join("connector.log");
-        self.connector = Some(Child::start("the connector", self.command(), &log)?);
+        self.connector = Some(Child::start("the connector", self.command(), &self.log("connector"))?);
         Ok(())
     }
 
     /// Starts a second connector on the same slot, which waits for the first one's end.
     pub(super) fn start_standby(&mut self) -> Result<()> {
-        let log = self.folder.path().join("standby.log");
-        self.standby = Some(Child::start("the standby", self.command(), &log)?);
+        self.standby = Some(Child::start("the standby", self.command(), &self.log("standby"))?);
         Ok(())
     }
 
@@ -187,6 +194,11 @@ impl<'a> Relay<'a> {
     /// The broker's process.
     pub(super) fn broker(&self) -> Process {
         self.broker.process()
+    }
+
+    /// Both processes, with their names in figures.
+    pub(super) fn processes(&self) -> Result<[(&'static str, Process); 2]> {
+        Ok([("connector", self.connector()?), ("broker", self.broker())])
     }
 
     /// Processor time of connector and broker.

@@ -7,14 +7,14 @@ use anyhow::{Context, Result};
 use tokio::task::JoinHandle;
 use tokio_postgres::Client;
 
-use super::backlog::padding;
+use super::backlog::{AGGREGATE, padding};
 use super::database::Database;
 
-/// Connections among which rows are dealt out; each writes rows of a key of its own.
+/// Connections among which rows are dealt out.
 const WRITERS: u64 = 8;
 
 const INSERT: &str = "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload) VALUES
-    (gen_random_uuid(), 'order', $1, 'OrderPlaced', jsonb_build_object('n', $2::bigint, 'pad', $3::text))";
+    (gen_random_uuid(), $4, $1, 'OrderPlaced', jsonb_build_object('n', $2::bigint, 'pad', $3::text))";
 
 /// A row's number and when its commit was answered.
 pub(super) type Committed = (u64, Instant);
@@ -26,19 +26,34 @@ pub(super) struct Writers {
 
 impl Writers {
     /// Starts writing the rows of these numbers, `rate` a second: open loop, so that a slow commit makes none later.
+    /// Each connection writes the rows of one key.
     ///
     /// # Errors
     /// When Postgres takes no connection.
     pub(super) fn start(database: &Database, numbers: std::ops::Range<u64>, rate: u64) -> Result<Self> {
+        Self::start_with(database, numbers, rate, AGGREGATE, WRITERS)
+    }
+
+    /// As [`Writers::start`], with rows of this aggregate type that are spread over so many keys.
+    ///
+    /// # Errors
+    /// When Postgres takes no connection.
+    pub(super) fn start_with(
+        database: &Database,
+        numbers: std::ops::Range<u64>,
+        rate: u64,
+        aggregate: &str,
+        keys: u64,
+    ) -> Result<Self> {
+        let clients = (0..WRITERS).map(|_| database.connect()).collect::<Result<Vec<_>>>()?;
         let begun = Instant::now() + Duration::from_millis(50);
         let pad: Arc<str> = padding().into();
         let mut tasks = Vec::new();
-        for writer in 0..WRITERS {
-            let (client, pad) = (database.connect()?, Arc::clone(&pad));
+        for (writer, client) in clients.into_iter().enumerate() {
             let first = numbers.start;
-            let own: Vec<u64> = numbers.clone().skip(writer as usize).step_by(WRITERS as usize).collect();
+            let own: Vec<u64> = numbers.clone().skip(writer).step_by(WRITERS as usize).collect();
             let due = move |number: u64| begun + Duration::from_secs_f64((number - first) as f64 / rate as f64);
-            tasks.push(database.runtime().spawn(write(client, format!("writer-{writer}"), own, due, pad)));
+            tasks.push(database.runtime().spawn(write(client, aggregate.to_owned(), keys, own, due, Arc::clone(&pad))));
         }
         Ok(Self { tasks })
     }
@@ -63,7 +78,8 @@ impl Writers {
 
 async fn write(
     client: Client,
-    key: String,
+    aggregate: String,
+    keys: u64,
     numbers: Vec<u64>,
     due: impl Fn(u64) -> Instant,
     pad: Arc<str>,
@@ -72,7 +88,8 @@ async fn write(
     let mut committed = Vec::with_capacity(numbers.len());
     for number in numbers {
         tokio::time::sleep_until(due(number).into()).await;
-        client.execute(&insert, &[&key, &number.cast_signed(), &&*pad]).await?;
+        let key = format!("key-{}", number % keys);
+        client.execute(&insert, &[&key, &number.cast_signed(), &&*pad, &aggregate]).await?;
         committed.push((number, Instant::now()));
     }
     Ok(committed)

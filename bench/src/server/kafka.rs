@@ -8,6 +8,9 @@ use anyhow::{Context, Result, ensure};
 
 use super::Durability;
 
+/// Keeps the controller from fencing a broker whose process was paused.
+pub(crate) const KAFKA_PAUSE_SETTING: (&str, &str) = ("broker.session.timeout.ms", "86400000");
+
 /// Any cluster id will do.
 const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qk";
 /// The virtual machine's flags in Kafka's own start script.

@@ -13,6 +13,7 @@ use crate::cdc::consumer::Consumer;
 use crate::cdc::database::Database;
 use crate::cdc::relay::{Relay, Ways};
 use crate::figures::Figures;
+use crate::memory::with_peaks;
 use crate::suite::results::Side;
 
 const SLOT: &str = "capture";
@@ -89,7 +90,7 @@ pub(super) fn measure(
 }
 
 /// Runs the connector until the consumers have every record.
-fn observe(database: &Database, relay: &mut Relay<'_>, workload: &Workload, consumed: &Consumed) -> Result<Figures> {
+fn observe(database: &Database, relay: &mut Relay, workload: &Workload, consumed: &Consumed) -> Result<Figures> {
     relay.start_connector()?;
     if workload.is_snapshot {
         database.wait("the connector to create its slot", Duration::from_millis(1), || {
@@ -99,15 +100,18 @@ fn observe(database: &Database, relay: &mut Relay<'_>, workload: &Workload, cons
     } else {
         database.wait_streaming(SLOT, || relay.check_running())?;
     }
+    let figures = with_peaks(&relay.processes()?, || await_records(relay, workload, consumed))?;
+    thread::sleep(SURPLUS_WAIT);
+    relay.kill_connector()?;
+    Ok(figures)
+}
+
+fn await_records(relay: &mut Relay, workload: &Workload, consumed: &Consumed) -> Result<Figures> {
     let (begun, cpu) = (Instant::now(), relay.cpu_time()?);
-    let mut processes = [("connector", relay.connector()?, 0), ("broker", relay.broker(), 0)];
     let (mut records, mut last_arrival) = ([0; 4], begun);
     while records.iter().zip(workload.records).any(|(found, expected)| *found < expected) {
         thread::sleep(SAMPLE_INTERVAL);
         relay.check_running()?;
-        for (_, process, peak) in &mut processes {
-            *peak = process.approximate_own_bytes()?.max(*peak);
-        }
         if consumed.records() != records {
             (records, last_arrival) = (consumed.records(), Instant::now());
         }
@@ -121,12 +125,6 @@ fn observe(database: &Database, relay: &mut Relay<'_>, workload: &Workload, cons
     figures.add("rows", rows);
     figures.add("rows_per_s", rows / time.as_secs_f64());
     figures.add("cpu_us_each", cpu.as_secs_f64() * 1e6 / rows);
-    for (name, process, private_bytes) in processes {
-        figures.add(format!("{name}_private_mb"), private_bytes as f64 / 1e6);
-        figures.add(format!("{name}_peak_mb"), process.peak_resident_bytes()? as f64 / 1e6);
-    }
-    thread::sleep(SURPLUS_WAIT);
-    relay.kill_connector()?;
     Ok(figures)
 }
 

@@ -1,0 +1,46 @@
+use super::*;
+
+fn add_rounds(table: &mut Table, subject: Subject, load: Load, figure: &str, values: &[f64]) {
+    for value in values {
+        let mut figures = Figures::default();
+        figures.add(figure, *value);
+        table.add(subject, load, figures);
+    }
+}
+
+fn lines(table: &Table, binaries: usize) -> Vec<String> {
+    let text = table.render(binaries);
+    text.lines()
+        .skip(2)
+        .map(|line| line.trim_matches('|').split('|').map(str::trim).collect::<Vec<_>>().join("|"))
+        .collect()
+}
+
+#[test]
+fn the_ratio_is_that_of_the_medians_and_every_round_is_shown() {
+    let mut table = Table::default();
+    add_rounds(&mut table, Subject::Pillion(0), Load::Drain, "rows_per_s", &[900.0, 400.0, 600.0]);
+    add_rounds(&mut table, Subject::TunedDebezium, Load::Drain, "rows_per_s", &[100.0, 150.0, 800.0]);
+    assert_eq!(
+        lines(&table, 1),
+        ["backlog of one-row transactions|600 rows/s (900; 400; 600)|tuned Debezium|150 rows/s (100; 150; 800)|4×"]
+    );
+}
+
+#[test]
+fn without_peers_each_binary_is_compared_with_its_own_at_least_once() {
+    let mut table = Table::default();
+    for (binary, exactly_once, at_least_once) in [(0, 900.0, 300.0), (1, 600.0, 400.0)] {
+        add_rounds(&mut table, Subject::Pillion(binary), Load::Steady(1_000), "latency_p50_us", &[exactly_once]);
+        add_rounds(&mut table, Subject::Pillion(binary), Load::AtLeastOnce, "latency_p50_us", &[at_least_once]);
+    }
+    assert_eq!(
+        lines(&table, 2),
+        [
+            "commit to consumer, 1,000 rows/s, p50 (#1)|900 µs|–|–|–",
+            "commit to consumer, 1,000 rows/s, p50 (#2)|600 µs|–|–|–",
+            "exactly once, 1 partition, p50 (#1)|900 µs|at least once, 1 partition|300 µs|3×",
+            "exactly once, 1 partition, p50 (#2)|600 µs|at least once, 1 partition|400 µs|1.5×",
+        ]
+    );
+}
