@@ -144,6 +144,8 @@ pub struct BrokerConfig {
     pub(crate) memory_budget: BudgetSetting,
     /// `max.partitions`; `None` (-1) derives it from the memory budget.
     pub(crate) partitions_max: Option<usize>,
+    /// `log.journal.bytes`; `None` (-1) derives it from the volume's size.
+    pub(crate) journal_bytes: Option<u64>,
     /// `delete.topic.enable`.
     pub(crate) delete_topics: bool,
     /// The listeners' security protocols, with their TLS and SASL settings.
@@ -198,6 +200,7 @@ impl BrokerConfig {
             span_slow: Duration::from_millis(100),
             memory_budget: BudgetSetting::Auto,
             partitions_max: None,
+            journal_bytes: None,
             delete_topics: true,
             authentication: Default::default(),
             authorization: Default::default(),

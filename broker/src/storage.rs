@@ -3,6 +3,7 @@
 pub(crate) mod data_directory;
 pub(crate) mod decompression;
 pub(crate) mod disk;
+pub(crate) mod journal;
 pub(crate) mod log;
 pub(crate) mod names;
 

@@ -260,6 +260,15 @@ pub(super) const SETTINGS: &[Setting] = &[
         "64 MiB",
         "the total unsynced bytes of all partitions above which producers are slowed down"
     ),
+    optional!(
+        "log.journal.bytes",
+        journal_bytes,
+        Long,
+        u64,
+        0..=67_108_864,
+        "4 MiB, or less on a small volume",
+        "the size of the journal that lets small writes to several partitions share one sync; 0 turns it off"
+    ),
     duration!(
         "group.initial.rebalance.delay.ms",
         group_initial_rebalance_delay,

@@ -48,6 +48,11 @@ impl Volume {
         self.share(1 << 16, 4 << 10).unwrap_or(16 << 20)
     }
 
+    /// The default of `log.journal.bytes`.
+    pub(crate) fn journal_bytes(self) -> u64 {
+        self.share(256, 64 << 10).unwrap_or(u64::MAX).min(4 << 20)
+    }
+
     /// A fraction of a small volume, rounded down to a power of two; `None` on other volumes.
     fn share(self, divisor: u64, bytes_min: u64) -> Option<u64> {
         self.is_small().then(|| 1 << (self.bytes / divisor).max(bytes_min).ilog2())

@@ -51,7 +51,7 @@ impl Partition {
         if state.closed.is_none() && !state.sync_queued && state.log.next_offset() > state.durable_end {
             state.sync_queued = true;
             drop(state);
-            self.shared.scheduler.schedule(Arc::clone(self) as Arc<dyn crate::partition::sync::SyncJob>);
+            self.request_sync();
         }
     }
 
@@ -115,7 +115,7 @@ impl Partition {
         let is_listed = state.sync_deferred;
         drop(state);
         if schedule {
-            self.shared.scheduler.schedule(Arc::clone(self) as Arc<dyn crate::partition::sync::SyncJob>);
+            self.request_sync();
         }
         ready.run();
         if is_listed || self.shared.dirty.is_near_limit() {

@@ -40,9 +40,11 @@ impl Partition {
             ClosingSync::Whole => {
                 let dirty = state.log.dirty();
                 state.log.synced(&dirty);
+                self.release_journal(&mut state);
                 return Ok(());
             }
         }
+        self.release_journal(&mut state);
         let end = state.log.end();
         let ready = state.advance(end);
         drop(state);

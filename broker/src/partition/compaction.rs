@@ -1,6 +1,7 @@
 //! Compaction of a partition, run by the maintenance thread.
 
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use parking_lot::MutexGuard;
 
@@ -9,6 +10,9 @@ use crate::config::MemoryBudget;
 use crate::storage::log::compaction::CompactionError;
 use crate::storage::log::compaction::plan::Cleanable;
 use crate::storage::log::{CleanedGroup, LogError};
+
+/// How long a round waits for the journal's checkpoint before it leaves the log to the next round.
+const JOURNAL_RESET_WAIT: Duration = Duration::from_secs(5);
 
 impl Partition {
     /// What can be compacted now, where it is time to.
@@ -45,6 +49,10 @@ impl Partition {
             state.log.begin_round(state.high_watermark.offset, now_ms)
         };
         let Some(round) = round else { return Ok(false) };
+        if !self.await_journal_reset(JOURNAL_RESET_WAIT) {
+            let source = std::io::Error::other("the journal still has entries for this log. Check the disk");
+            return Err(CompactionError::Write { source });
+        }
         let round = round.within(&self.shared.decompression);
         let may_go_on = || !stopping.load(Ordering::Relaxed) && self.state.lock().closed.is_none();
         let mut swap_in = |group: &CleanedGroup| self.swap_in(group, now_ms);

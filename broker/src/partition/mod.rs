@@ -10,6 +10,7 @@ mod compaction;
 mod deferred;
 mod error;
 mod isolation;
+mod journal;
 mod measures;
 mod memory;
 mod offline;
@@ -35,6 +36,7 @@ pub(crate) use closing::ClosingSync;
 pub(crate) use deferred::DeferredSyncs;
 pub(crate) use error::AppendError;
 pub(crate) use isolation::Isolation;
+pub(crate) use journal::{Journal, SyncGroup};
 pub(crate) use memory::LogMemory;
 pub(crate) use signal::Signal;
 pub(crate) use space::{GuardedDisk, Reserve, SpaceGuard};
@@ -60,6 +62,8 @@ const BUSY_DISK_BYTES: u64 = 8 << 20;
 pub(crate) struct PartitionShared {
     pub(crate) files: Arc<OpenFiles>,
     pub(crate) scheduler: SyncScheduler,
+    /// `None` if it is turned off, or nobody waits for syncs.
+    pub(crate) journal: Option<Arc<Journal>>,
     pub(crate) dirty: DirtyBytes,
     pub(crate) deferred: DeferredSyncs,
     pub(crate) space: SpaceGuard,
@@ -107,6 +111,7 @@ struct State {
     /// When the oldest unsynced record was appended, milliseconds since 1970.
     unsynced_since_ms: i64,
     sync_queued: bool,
+    journal: journal::JournalEntries,
     /// Whether it is among the [`DeferredSyncs`].
     sync_deferred: bool,
     /// Where the log is to start once that is written down durably, above where it does.
@@ -147,6 +152,7 @@ impl Partition {
             unsynced_records: 0,
             unsynced_since_ms: i64::MAX,
             sync_queued: false,
+            journal: journal::JournalEntries::default(),
             sync_deferred: false,
             planned_start: None,
             closed: None,
@@ -250,6 +256,7 @@ impl Partition {
     pub(crate) fn delete(&self) {
         let mut state = self.state.lock();
         state.log.forget_files();
+        self.release_journal(&mut state);
         let ready = state.end(AppendError::Deleted, &self.shared.dirty);
         self.shared.memory.recharge(&mut state);
         drop(state);

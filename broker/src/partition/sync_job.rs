@@ -24,9 +24,11 @@ impl SyncJob for Partition {
         }
         let mut state = self.state.lock();
         let mut has_closed_unwritten = false;
+        state.journal.has_failed_sync |= synced.is_err();
         let ready = match synced {
             Ok(()) => {
                 state.log.synced(&dirty);
+                self.release_journal(&mut state);
                 state.durable_end = end.offset;
                 has_closed_unwritten = state.log.has_closed_unwritten();
                 state.advance(end)

@@ -46,6 +46,7 @@ fn partition_within(
         decompression: Default::default(),
         files,
         scheduler: SyncScheduler::default(),
+        journal: None,
         dirty: DirtyBytes::default(),
         deferred: DeferredSyncs::default(),
         space: SpaceGuard::new("/data".into(), None),

@@ -88,7 +88,7 @@ impl Partition {
         state.sync_queued = true;
         drop(state);
         if schedule {
-            self.shared.scheduler.schedule(Arc::clone(self) as Arc<dyn SyncJob>);
+            self.schedule_sync();
         }
         Ok(())
     }
@@ -128,7 +128,7 @@ impl Partition {
         }
         state.sync_queued = true;
         drop(state);
-        self.shared.scheduler.schedule(Arc::clone(self) as Arc<dyn SyncJob>);
+        self.schedule_sync();
     }
 
     /// Moves the log's start to where retention wants it; whether segments are to go. The caller writes the new start
@@ -192,7 +192,7 @@ impl Partition {
         drop(state);
         // Syncing here keeps the open files bounded when thousands of partitions expire at once.
         if Arc::clone(self).run() {
-            self.shared.scheduler.schedule(Arc::clone(self) as Arc<dyn SyncJob>);
+            self.schedule_sync();
         }
         Ok(())
     }

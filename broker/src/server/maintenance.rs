@@ -216,6 +216,9 @@ impl Rounds {
         if let Some(Err(error)) = self.broker.partitions.space.reserve().map(Reserve::refill) {
             tracing::warn!(%error, "cannot reserve space for a full disk");
         }
+        if let Some(journal) = &self.broker.partitions.journal {
+            journal.maintain();
+        }
         // An idle broker notices here that something else has filled the disk.
         self.broker.partitions.space.is_low(self.broker.partitions.disk());
         let expiration_ms = self.broker.settings.in_force().config().log.producer_id_expiration.as_millis() as i64;

@@ -1,5 +1,6 @@
 //! Opening the partitions of all topics at start: several at once, for each waits for the disk.
 
+use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,6 +13,9 @@ use crate::metadata::catalogue::Topic;
 use crate::config::topic::TopicConfig;
 use crate::metadata::checkpoints::Checkpoints;
 use crate::partition::{Partition, PartitionShared};
+use crate::storage::data_directory::DataDirectoryError;
+use crate::storage::disk::Disk;
+use crate::storage::journal;
 use crate::storage::log::{Log, LogConfig};
 use crate::storage::names::is_internal;
 
@@ -21,6 +25,22 @@ pub(crate) struct KnownTopic {
     pub(crate) id: Uuid,
     pub(crate) partitions: i32,
     pub(crate) config: TopicConfig,
+}
+
+/// Restores the segments of `topics` from the journal, if the last run left one.
+///
+/// # Errors
+/// As [`journal::replay`].
+pub(crate) fn replay_journal(
+    disk: &dyn Disk,
+    root: &Path,
+    was_stopped_cleanly: bool,
+    topics: &[KnownTopic],
+) -> Result<(), DataDirectoryError> {
+    let names: HashMap<Uuid, &str> = topics.iter().map(|topic| (topic.id, &*topic.name)).collect();
+    journal::replay(disk, root, was_stopped_cleanly, |id, index| {
+        Some(root.join(format!("{}-{index}", names.get(&id)?)))
+    })
 }
 
 /// Opens every partition, on up to `threads` threads. One whose log cannot be opened is offline; the others are

@@ -27,7 +27,9 @@ use crate::metadata::checkpoints::Checkpoints;
 use crate::metrics::Metrics;
 use crate::partition::Signal;
 use crate::partition::sync::{DirtyBytes, SyncScheduler};
-use crate::partition::{ClosingSync, DeferredSyncs, GuardedDisk, LogMemory, PartitionShared, Reserve, SpaceGuard};
+use crate::partition::{
+    ClosingSync, DeferredSyncs, GuardedDisk, Journal, LogMemory, PartitionShared, Reserve, SpaceGuard,
+};
 use crate::security::authentication::bootstrap::Users;
 use crate::security::authentication::{
     InternalAccess, InternalToken, ListenerSecurity, LoadedSecurity, SecurityConfigError,
@@ -37,7 +39,7 @@ use crate::server::kafka_directory::{self, AdoptionError};
 use crate::server::leftovers::{self, LeftoversError};
 use crate::server::maintenance::Maintenance;
 use crate::server::observer::BrokerObserver;
-use crate::server::opening::{KnownTopic, open_topics};
+use crate::server::opening::{KnownTopic, open_topics, replay_journal};
 use crate::state::BrokerState;
 use crate::storage::data_directory::{DataDirectory, DataDirectoryError};
 use crate::storage::decompression::DecompressionPool;
@@ -311,9 +313,11 @@ fn open(
     }
     let space = SpaceGuard::new(root.clone(), config.free_bytes_min).with_reserve(reserve);
     let leader_epoch = begin_leader_epoch(&catalogue, clean, &space).map_err(failed)?;
+    let scheduler = SyncScheduler::default();
     let shared = Arc::new(PartitionShared {
+        journal: Journal::of(&config, &files, &scheduler),
         files,
-        scheduler: SyncScheduler::default(),
+        scheduler,
         dirty: config.unsynced_bytes_max.map(DirtyBytes::new).unwrap_or_default(),
         deferred: DeferredSyncs::default(),
         space,
@@ -329,6 +333,7 @@ fn open(
     let stored = |node_id| catalogue.broker_config(node_id).map_err(failed);
     let settings = SettingsInForce::new(config.clone(), stored(None)?, stored(Some(config.node_id))?);
     let known = known_topics(topics, settings.config())?;
+    replay_journal(shared.disk(), &root, clean, &known)?;
     let unreadable = |source| StartError::DataDirectory(DataDirectoryError::Io { path: root.clone(), source });
     let checkpoints = Checkpoints::read(shared.disk(), &root, clean, now_ms()).map_err(unreadable)?;
     let opened = open_topics(known, &root, &checkpoints, &shared, settings.config().log.recovery_threads);
@@ -426,6 +431,9 @@ fn close(state: &BrokerState, directory: DataDirectory) -> Result<(), StopError>
             unsaved.iter().for_each(|partition| partition.note_sync_failure());
             return Err(DataDirectoryError::Io { path: root.to_owned(), source }.into());
         }
+    }
+    if let Some(Err(source)) = state.partitions.journal.as_deref().map(Journal::close) {
+        return Err(DataDirectoryError::Io { path: state.data_directory().to_owned(), source }.into());
     }
     state.catalogue.close()?;
     state.write_checkpoints().map_err(|error| StopError::Checkpoints(error.into()))?;

@@ -14,8 +14,10 @@ use uuid::Uuid;
 
 use crate::storage::disk::Disk;
 
-/// The format this program writes.
+/// The format of a directory without a journal.
 const FORMAT: u32 = 1;
+/// The format of a directory that may have a journal, and the newest that this program reads.
+const JOURNALED_FORMAT: u32 = 2;
 pub(crate) const META: &str = "meta.properties";
 const META_BYTES_MAX: usize = 64 * 1024;
 const CLEAN_MARKER: &str = ".kafka_cleanshutdown";
@@ -36,7 +38,7 @@ pub enum DataDirectoryError {
     #[error("the data directory {} is in use by another process. Stop that process, or choose another --data-dir", .0.display())]
     InUse(PathBuf),
     /// It was written by a newer version.
-    #[error("the data directory {} has format {found}, but this version of pillion supports formats up to {FORMAT}. Start a newer pillion", path.display())]
+    #[error("the data directory {} has format {found}, but this version of pillion supports formats up to {JOURNALED_FORMAT}. Start a newer pillion", path.display())]
     NewerFormat {
         /// The directory.
         path: PathBuf,
@@ -137,6 +139,21 @@ impl DataDirectory {
     }
 }
 
+/// Sets the directory's format, durably, to say whether it may have a journal.
+pub(super) fn mark_journaled(disk: &dyn Disk, root: &Path, is_journaled: bool) -> io::Result<()> {
+    let path = root.join(META);
+    let Some(meta) = disk.read_small(&path, META_BYTES_MAX)? else { return Ok(()) };
+    let meta = String::from_utf8_lossy(&meta);
+    let (from, to) = if is_journaled { (FORMAT, JOURNALED_FORMAT) } else { (JOURNALED_FORMAT, FORMAT) };
+    if meta_value(&meta, "pillion.format") != Some(from.to_string()) {
+        // An earlier attempt may have failed after its rename.
+        return if is_journaled { disk.sync_directory(root) } else { Ok(()) };
+    }
+    let others = meta.lines().filter(|line| !line.trim_start().starts_with("pillion.format"));
+    let content: String = others.flat_map(|line| [line, "\n"]).collect();
+    disk.replace_small(&path, format!("{content}pillion.format={to}\n").as_bytes())
+}
+
 /// The value of a key in `meta.properties`.
 pub(crate) fn meta_value(meta: &str, key: &str) -> Option<String> {
     let entries = pillion_trace_context::java_properties(meta).flatten();
@@ -145,7 +162,8 @@ pub(crate) fn meta_value(meta: &str, key: &str) -> Option<String> {
 
 /// The directory's format, if it is not one that this program knows. A directory that Kafka wrote has none.
 pub(crate) fn unknown_format(meta: &str) -> Option<String> {
-    meta_value(meta, "pillion.format").filter(|found| !found.parse::<u32>().is_ok_and(|format| format <= FORMAT))
+    meta_value(meta, "pillion.format")
+        .filter(|found| !found.parse::<u32>().is_ok_and(|format| format <= JOURNALED_FORMAT))
 }
 
 /// Why a `meta.properties` cannot be one that Kafka or pillion wrote; `None` if it can.

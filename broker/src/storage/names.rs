@@ -9,6 +9,8 @@ pub(crate) const TOPIC_NAME_BYTES_MAX: usize = 249;
 pub(crate) const CATALOGUE_DIRECTORY: &str = "__pillion_catalogue-0";
 /// The file of recovery points.
 pub(crate) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
+/// The journal of small appends.
+pub(crate) const JOURNAL: &str = "pillion.journal";
 /// The longest name that file systems accept.
 const FILE_NAME_BYTES_MAX: usize = 255;
 

@@ -41,7 +41,10 @@ const ORDERS: &[Order] = &[
     },
     Order { folder: "broker/src/coordinator/", modules: &["share", "transactions", "groups", "runtime"] },
     Order { folder: "broker/src/metadata/", modules: &["checkpoints", "catalogue"] },
-    Order { folder: "broker/src/storage/", modules: &["log", "data_directory", "decompression", "disk", "names"] },
+    Order {
+        folder: "broker/src/storage/",
+        modules: &["journal", "log", "data_directory", "decompression", "disk", "names"],
+    },
     Order {
         folder: "cdc/src/",
         modules: &[

@@ -99,6 +99,14 @@ impl DirtyFiles {
         }
     }
 
+    /// The file called `name`, if it is the only dirty one and its name is durable.
+    pub(super) fn only(&self, name: FileName) -> Option<Arc<dyn DiskFile>> {
+        match &self.files[..] {
+            [only] if only.name == name && only.directory.is_none() => Some(Arc::clone(&only.file)),
+            _ => None,
+        }
+    }
+
     /// The work of the next sync, for a log that ends at `end`.
     pub(super) fn to_sync(&self, recovery_point: Option<i64>, end: i64) -> Dirty {
         Dirty { files: self.files.clone(), recovery_point, end }

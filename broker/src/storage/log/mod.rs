@@ -29,6 +29,7 @@ mod segments;
 mod simulation;
 mod snapshots;
 mod swapping;
+mod tail;
 #[cfg(test)]
 mod tests;
 
@@ -47,6 +48,7 @@ pub(crate) use segments::Segments;
 pub(crate) use segments::read::{LogSlice, LogView, ReadFrom, Viewed};
 pub(crate) use segments::timestamps::TimestampedOffset;
 pub(crate) use swapping::CleanedGroup;
+pub(crate) use tail::LogTail;
 
 use uuid::Uuid;
 

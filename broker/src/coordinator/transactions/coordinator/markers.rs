@@ -15,7 +15,7 @@ use crate::coordinator::groups::coordinator::{GroupCoordinator, OFFSETS_TOPIC};
 use crate::coordinator::groups::event::TransactionEnd;
 use crate::coordinator::runtime::Incarnation;
 use crate::metadata::catalogue::Topics;
-use crate::partition::{AppendError, Partition};
+use crate::partition::{AppendError, Partition, SyncGroup};
 use crate::storage::log::MarkerError;
 
 /// Writes markers.
@@ -61,6 +61,7 @@ impl MarkerWriter {
         if partitions.is_empty() {
             return writing.tell(Vec::new());
         }
+        let _one_sync = SyncGroup::open();
         for partition in partitions {
             let written = self.append(&partition, producer, commit, is_epoch_bumped);
             let (writing, of) = (Arc::clone(&writing), Arc::clone(&partition));

@@ -61,6 +61,7 @@ impl Node {
             decompression: Default::default(),
             files: Arc::new(OpenFiles::new(Arc::new(disk.clone()), 64)),
             scheduler: SyncScheduler::default(),
+            journal: None,
             dirty: DirtyBytes::default(),
             deferred: DeferredSyncs::default(),
             space: SpaceGuard::new("/data".into(), None),
