@@ -1,7 +1,7 @@
 //! A partition's part in transactions: batches are let in while their transaction is open, markers end it.
 //!
 //! Invariant: a batch that opens a transaction here is one of whose transaction the coordinator knows that it has this
-//! partition in it, so that a marker will come.
+//! partition in it, so that a marker will come. If a crash loses that knowledge, the start aborts the transaction.
 
 use std::sync::Arc;
 
@@ -25,6 +25,11 @@ impl Partition {
         let state = self.state.lock();
         let is_open = state.log.producers().has_open_transaction(producer_id, producer_epoch);
         (!is_open).then_some(MarkerGuard(state.markers))
+    }
+
+    /// The epoch of the transaction that a producer has open here.
+    pub(crate) fn open_transaction_epoch(&self, producer_id: i64) -> Option<i16> {
+        self.state.lock().log.producers().open_transaction_epoch(producer_id)
     }
 
     /// As [`Partition::append`], for a transactional batch. `guard` is from before the coordinator was asked; `None`

@@ -27,7 +27,7 @@ use crate::api::network::Responder;
 use crate::clock::now_ms;
 use crate::metadata::catalogue::Topic;
 use crate::partition::validate::{Admission, Allowance, Rejection, admit};
-use crate::partition::{AppendError, Partition};
+use crate::partition::{AppendError, Partition, SyncGroup};
 use crate::security::{Access, Denied, Operation, Resource};
 use crate::spans;
 use crate::state::BrokerState;
@@ -70,23 +70,26 @@ pub(crate) fn handle(call: Call, request: ProduceRequest) -> Flow {
     let way = request.topic_data.iter().fold(Way::Inline, |way, data| way.and(way_of(&call, data)));
     let addition = transactional::addition(&call, &request);
     let is_over = call.broker.partitions.dirty.is_over(call.bytes());
-    if addition.is_some() || is_over {
-        return waiting(async move {
-            if is_over {
-                call.broker.partitions.dirty.below_limit(call.bytes()).await;
+    if matches!(way, Way::Inline) && !is_over && (addition.is_none() || request.acks == ACKS_ALL) {
+        let _one_sync = SyncGroup::open();
+        return match addition.map_or(Ok(Gate::Verify), |addition| addition.begin(&call.broker)) {
+            Ok(gate) => {
+                produce(call, request, gate, Instant::now());
+                Flow::Done
             }
-            let gate = match addition {
-                Some(addition) => addition.take_in(&call.broker).await,
-                None => Gate::Verify,
-            };
-            go(way, call, request, gate).await;
-        });
+            Err(addition) => waiting(async move { go(way, call, request, Gate::after(addition).await).await }),
+        };
     }
-    if let Way::Inline = way {
-        produce(call, request, Gate::Verify, Instant::now());
-        return Flow::Done;
-    }
-    waiting(go(way, call, request, Gate::Verify))
+    waiting(async move {
+        if is_over {
+            call.broker.partitions.dirty.below_limit(call.bytes()).await;
+        }
+        let gate = match addition {
+            Some(addition) => addition.take_in(&call.broker).await,
+            None => Gate::Verify,
+        };
+        go(way, call, request, gate).await;
+    })
 }
 
 /// With a memory budget, a request waits at most [`WAIT_MAX`] for its turn and its memory together. After that, its
@@ -95,7 +98,10 @@ async fn go(way: Way, call: Call, request: ProduceRequest, gate: Gate) {
     let deadline = Instant::now() + WAIT_MAX;
     let _permit = match way {
         // An event loop never waits for memory, which it would need only if the topic's settings have just changed.
-        Way::Inline => return produce(call, request, gate, Instant::now()),
+        Way::Inline => {
+            let _one_sync = SyncGroup::open();
+            return produce(call, request, gate, Instant::now());
+        }
         Way::SlowDisk => None,
         Way::Unpacking if call.broker.partitions.decompression.is_limited() => {
             tokio::time::timeout_at(deadline.into(), UNPACKING.acquire()).await.ok().and_then(Result::ok)
@@ -163,6 +169,7 @@ fn produce(call: Call, request: ProduceRequest, gate: Gate, deadline: Instant) {
     let mut responses = Vec::with_capacity(request.topic_data.len());
     let mut records_named_left = RECORDS_NAMED_MAX;
     let access = call.access();
+    let addition = gate.awaited(&call.broker, transactional_id.as_deref());
     for data in request.topic_data {
         let topic = find_topic(&call.broker, &data);
         if let Some(denied) =
@@ -197,7 +204,8 @@ fn produce(call: Call, request: ProduceRequest, gate: Gate, deadline: Instant) {
                 } => {
                     spans.extend(span);
                     let log_start_offset = partition.offsets().log_start_offset;
-                    appended.push((responses.len(), partition_responses.len(), partition, next_offset));
+                    let awaited = addition.clone().into_iter().chain([(partition, next_offset)]);
+                    appended.extend(awaited.map(|(log, end)| (responses.len(), partition_responses.len(), log, end)));
                     PartitionProduceResponse {
                         index,
                         base_offset,

@@ -54,6 +54,24 @@ impl<S: Shard> Hosted<S> {
         self.partition.guard(producer_id, producer_epoch)
     }
 
+    /// The partition that stores the shard.
+    pub(crate) fn partition(&self) -> &Arc<Partition> {
+        &self.partition
+    }
+
+    /// Changes whenever the shard's state is given up.
+    pub(crate) fn incarnation(&self) -> Incarnation {
+        self.state.lock().incarnation
+    }
+
+    /// If every record of `incarnation` is in the log and `condition` holds: the high watermark at which they are durable.
+    pub(crate) fn written_end(&self, incarnation: Incarnation, condition: impl FnOnce(&S) -> bool) -> Option<i64> {
+        let state = self.state.lock();
+        let is_written = state.incarnation == incarnation && state.queued.is_empty() && state.appending.is_none();
+        (is_written && state.phase == Phase::Serving && condition(&state.core))
+            .then(|| state.appended.back().map_or(0, |last| last.next_offset))
+    }
+
     /// Hands an event to the shard; `reply` gets the answer to its waiter.
     pub(crate) fn request(
         self: &Arc<Self>,

@@ -2,6 +2,7 @@
 //!
 //! It leads all of them. How a shard is hosted is in `hosting`; `markers` writes what ends transactions.
 
+mod addition;
 mod hanging;
 mod hosting;
 mod markers;
@@ -11,18 +12,18 @@ mod tests;
 use std::sync::{Arc, Once};
 
 use pillion_wire::ErrorCode;
-use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::action::{Answer, Effect};
-use super::event::{AddPartitions, End, Init, ProducerIdentity, Protocol, TopicPartition};
+use super::event::{AddPartitions, End, Init, ProducerIdentity, TopicPartition};
 use super::limits::TransactionLimits;
 use super::shard::TransactionShard;
 use crate::coordinator::groups::coordinator::GroupCoordinator;
 use crate::coordinator::runtime::{Hosted, Reply, Shards};
 use crate::metadata::catalogue::{Topic, Topics};
-use crate::partition::Partition;
+use crate::partition::{AppendError, Partition};
+pub(crate) use addition::PendingAddition;
 use markers::MarkerWriter;
 
 /// The topic that holds transactional ids.
@@ -80,27 +81,24 @@ impl TransactionCoordinator {
         if self.taking_over.is_completed() { Ok(shard) } else { Err(ErrorCode::CoordinatorLoadInProgress) }
     }
 
-    /// Adds partitions to the transaction of a producer whose transactions have an epoch each; they are durably in it
-    /// when this ends.
+    /// Aborts a transaction of an earlier epoch that `producer` has open in `partition`, which the coordinator has just
+    /// verified for it. Otherwise the new transaction would commit those records too. The start aborts such
+    /// transactions, but it cannot while a shard is offline or the disk is full.
     ///
     /// # Errors
-    /// As [`TransactionShard::add_partitions`]; or why the shard does not serve.
-    pub(crate) async fn add(
+    /// [`AppendError`] if the marker cannot be written.
+    pub(crate) fn abort_earlier(
         &self,
-        transactional_id: &Arc<str>,
+        partition: &Arc<Partition>,
         producer: ProducerIdentity,
-        partitions: Vec<TopicPartition>,
-    ) -> Result<(), ErrorCode> {
-        let (tell, told) = oneshot::channel();
-        let add = |waiter| AddPartitions { waiter, producer, protocol: Protocol::EpochBump, partitions };
-        let reply = move |outcome| {
-            let _ = tell.send(outcome);
-        };
-        self.shard(transactional_id)?.add_partitions(transactional_id, add, Box::new(reply));
-        match told.await {
-            Ok(Ok(Answer::Added)) => Ok(()),
-            Ok(Ok(Answer::Refused(error)) | Err(error)) => Err(error),
-            Ok(Ok(_)) | Err(_) => Err(ErrorCode::CoordinatorNotAvailable),
+    ) -> Result<(), AppendError> {
+        match partition.open_transaction_epoch(producer.id).filter(|epoch| *epoch < producer.epoch) {
+            Some(epoch) => match self.writer.abort_unknown(partition, ProducerIdentity { epoch, ..producer }) {
+                // Another request was quicker.
+                Err(AppendError::Marker(_)) => Ok(()),
+                aborted => aborted,
+            },
+            None => Ok(()),
         }
     }
 

@@ -151,6 +151,9 @@ impl TransactionShard {
     fn complete(&mut self, transactional_id: &Arc<str>, now: Moment, actions: &mut Vec<Action>) {
         let Some(transaction) = self.transactions.get_mut(transactional_id) else { return };
         transaction.complete(now);
+        if !transaction.bumps_epochs() {
+            transaction.classic_end_number = self.last_number + 1;
+        }
         let producer = transaction.producer();
         let waiting = std::mem::take(&mut transaction.waiting);
         self.write(transactional_id, Then::Nothing, actions);

@@ -56,6 +56,9 @@ pub(super) struct Transaction {
     /// Numbers of its last record, and of its last durable one.
     pub(super) last_number: u64,
     pub(super) durable_number: u64,
+    /// The number of the record that completed its last transaction without an epoch bump. Until that is durable, a start
+    /// would write that transaction's markers again, and they would end a new one of the same epoch.
+    pub(super) classic_end_number: u64,
     /// Answers that are true once a record is durable.
     pub(super) held: Vec<(u64, WaiterId, Answer)>,
     /// Who waits for the transaction to end.
@@ -111,6 +114,7 @@ impl Transaction {
             attempt: None,
             last_number: 0,
             durable_number: 0,
+            classic_end_number: 0,
             held: Vec::new(),
             waiting: Vec::new(),
             due_at: None,

@@ -1,8 +1,11 @@
 //! What a transactional batch is asked before it opens a transaction in its partition (KIP-890).
 //!
 //! Up to version 11 the client has added the partition by AddPartitionsToTxn, and the coordinator is asked whether that
-//! is so. From version 12 on the request itself adds it first: the coordinator writes that down, and is asked all the same.
-//! While a transaction of the producer's epoch is open in the partition, nothing is asked.
+//! is so. While a transaction of the producer's epoch is open in the partition, nothing is asked.
+//!
+//! From version 12 on the request itself adds its partitions. The addition and the batches share one sync, and the
+//! response waits for both. An open transaction therefore does not prove that the addition is durable, so every such
+//! request adds all its partitions, which costs nothing when they are already in.
 
 use std::sync::Arc;
 
@@ -13,6 +16,7 @@ use pillion_wire::{ErrorCode, Records};
 
 use super::find_topic;
 use crate::api::dispatch::Call;
+use crate::coordinator::transactions::coordinator::PendingAddition;
 use crate::coordinator::transactions::event::{ProducerIdentity, TopicPartition};
 use crate::partition::{AppendError, Partition};
 use crate::security::{Denied, Operation, Resource};
@@ -31,6 +35,8 @@ const TRIES_MAX: usize = 1_000;
 pub(super) enum Gate {
     /// Nothing speaks against it: ask where a batch would open a transaction.
     Verify,
+    /// The partitions were added, which is durable once the coordinator's partition has this high watermark.
+    Pending(i64),
     /// The coordinator refused to add them.
     Refused(ErrorCode),
     /// The client may not use the transactional id, so nothing is appended.
@@ -40,6 +46,21 @@ pub(super) enum Gate {
 impl Gate {
     pub(super) fn denial(self) -> Option<Denied> {
         if let Self::Denied(denied) = self { Some(denied) } else { None }
+    }
+
+    /// The partition and high watermark that an acknowledgement waits for, besides its batch.
+    pub(super) fn awaited(self, broker: &BrokerState, transactional_id: Option<&str>) -> Option<(Arc<Partition>, i64)> {
+        let Self::Pending(offset) = self else { return None };
+        Some((Arc::clone(broker.transactions.shard(transactional_id?).ok()?.partition()), offset))
+    }
+
+    fn of_addition(outcome: Result<(), ErrorCode>) -> Self {
+        outcome.map_or_else(Self::Refused, |()| Self::Verify)
+    }
+
+    /// Waits until an addition is durable.
+    pub(super) async fn after(addition: PendingAddition) -> Self {
+        Self::of_addition(addition.durable().await)
     }
 }
 
@@ -65,7 +86,7 @@ pub(super) struct Addition {
     partitions: Vec<TopicPartition>,
 }
 
-/// What a request adds to its transaction: the partitions in which it would open one.
+/// What a request adds to its transaction: the partitions of its transactional batches.
 pub(super) fn addition(call: &Call, request: &ProduceRequest) -> Option<Addition> {
     let transactional_id = request.transactional_id.as_ref().filter(|_| call.version() >= ADDS_SINCE)?;
     let mut producer = None;
@@ -76,13 +97,12 @@ pub(super) fn addition(call: &Call, request: &ProduceRequest) -> Option<Addition
             continue;
         }
         for data in &data.partition_data {
-            let Some(partition) = topic.partition(data.index) else { continue };
             let Some(Records::Bytes(records)) = &data.records else { continue };
             let Ok(header) = BatchHeader::parse(records) else { continue };
             let of_batch = ProducerIdentity { id: header.producer_id, epoch: header.producer_epoch };
             // A request is one producer's; batches of another are refused when they are appended.
             let is_first_or_same = producer.is_none_or(|producer| producer == of_batch);
-            if header.is_transactional() && is_first_or_same && partition.guard(of_batch.id, of_batch.epoch).is_some() {
+            if header.is_transactional() && is_first_or_same && topic.partition(data.index).is_some() {
                 producer = Some(of_batch);
                 partitions.push((Arc::clone(&topic.name), data.index));
             }
@@ -95,8 +115,21 @@ impl Addition {
     /// Adds the partitions, which is durable when this ends.
     pub(super) async fn take_in(self, broker: &BrokerState) -> Gate {
         let Self { transactional_id, producer, partitions } = self;
-        let added = broker.transactions.add(&transactional_id, producer, partitions).await;
-        added.map_or_else(Gate::Refused, |()| Gate::Verify)
+        Gate::of_addition(broker.transactions.add(&transactional_id, producer, partitions).await)
+    }
+
+    /// Adds the partitions for a request whose response waits for its syncs.
+    ///
+    /// # Errors
+    /// The addition to wait for, if the batches cannot be appended yet.
+    pub(super) fn begin(self, broker: &BrokerState) -> Result<Gate, PendingAddition> {
+        let Self { transactional_id, producer, partitions } = self;
+        let mut addition = match broker.transactions.begin_add(&transactional_id, producer, partitions) {
+            Ok(addition) => addition,
+            Err(error) => return Ok(Gate::Refused(error)),
+        };
+        let gate = addition.outcome().map(Gate::of_addition).or_else(|| addition.written_end().map(Gate::Pending));
+        gate.ok_or(addition)
     }
 }
 
@@ -119,24 +152,30 @@ pub(super) fn append(
     };
     let producer = ProducerIdentity { id: header.producer_id, epoch: header.producer_epoch };
     let refuse = |error: ErrorCode| Err((in_version(error, version), reason(error).to_owned()));
+    if let Gate::Refused(error) = gate {
+        return refuse(error);
+    }
+    let failed = |error: AppendError| (ErrorCode::from(&error), error.to_string());
     for _ in 0..TRIES_MAX {
         // From before the question, so that a marker written after the answer is noticed.
         let guard = partition.guard(producer.id, producer.epoch);
         if guard.is_some() {
-            if let Gate::Refused(error) = gate {
-                return refuse(error);
-            }
             // Also when it has just been added: that may have ended since, and the batch may be another producer's.
             let here = (Arc::clone(partition.topic()), partition.index());
             let shard = call.broker.transactions.shard(transactional_id);
-            if let Err(error) = shard.and_then(|shard| shard.verify(transactional_id, producer, &here)) {
+            let verified = shard.and_then(|shard| match gate {
+                Gate::Pending(_) => shard.ask(|core, _| core.verify_pending(transactional_id, producer, &here))?,
+                _ => shard.verify(transactional_id, producer, &here),
+            });
+            if let Err(error) = verified {
                 return refuse(error);
             }
+            call.broker.transactions.abort_earlier(partition, producer).map_err(failed)?;
         }
         match partition.append_in_transaction(batch, header, guard) {
             Ok(appended) => return Ok(appended),
             Err(AppendError::TransactionEnded) => {}
-            Err(error) => return Err((ErrorCode::from(&error), error.to_string())),
+            Err(error) => return Err(failed(error)),
         }
     }
     refuse(ErrorCode::ConcurrentTransactions)

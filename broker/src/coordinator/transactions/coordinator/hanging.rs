@@ -1,7 +1,7 @@
 //! Transactions that are open in a partition and unknown to the coordinator (KIP-664 calls them hanging), aborted at a start.
 //!
-//! No marker would ever come, and readers of committed records would stand before them for good. With synced logs there are
-//! none (invariant 14); a power cut under `log.durability=async` leaves them, and Kafka's directory may bring some along.
+//! No marker would ever come, and readers of committed records would stand before them for good. A power cut leaves one when
+//! it keeps unacknowledged records but not their partition's addition (invariant 14), and Kafka's directory may bring some along.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

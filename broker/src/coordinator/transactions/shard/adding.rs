@@ -71,6 +71,25 @@ impl TransactionShard {
         }
     }
 
+    /// As [`TransactionShard::verify`], for a batch that is acknowledged only once the partition's addition is durable.
+    ///
+    /// # Errors
+    /// As [`TransactionShard::verify`].
+    pub(crate) fn verify_pending(
+        &mut self,
+        transactional_id: &Arc<str>,
+        producer: ProducerIdentity,
+        partition: &TopicPartition,
+    ) -> Result<(), ErrorCode> {
+        let transaction = self.of_producer(transactional_id, producer)?;
+        transaction.partitions.contains_key(partition).then_some(()).ok_or(ErrorCode::InvalidTxnState)
+    }
+
+    /// Whether a start would abort records of this id's transaction if a crash lost their partition's addition.
+    pub(crate) fn may_append_early(&self, transactional_id: &str) -> bool {
+        self.transactions.get(transactional_id).is_some_and(|one| one.classic_end_number <= one.durable_number)
+    }
+
     /// The id of a producer that may go on with a transaction or begin one.
     fn of_producer(
         &mut self,

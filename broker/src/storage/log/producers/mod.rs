@@ -101,6 +101,11 @@ impl ProducerStates {
             .is_some_and(|producer| producer.epoch() == producer_epoch && producer.open_transaction().is_some())
     }
 
+    /// The epoch of the transaction that a producer has open here.
+    pub(crate) fn open_transaction_epoch(&self, producer_id: i64) -> Option<i16> {
+        self.producer(producer_id).filter(|producer| producer.open_transaction().is_some()).map(Producer::epoch)
+    }
+
     /// Records a marker that stands in the log; `header` is its control batch's, with its final offset. The marker's
     /// epoch becomes the producer's: KIP-890 raises it there, and sequences then begin at 0 again.
     ///
