@@ -64,8 +64,8 @@ BENCH = $(BUILD)/release/pillion-bench
 bench: build-bench ## Benchmark the broker; PEERS=1 compares with Apache Kafka; QUICK=1 for a short run
 	@$(call with-if-asked,kafka) $(BENCH) suite --directory $(BUILD)/bench $(if $(filter-out 0 no false,$(QUICK)),--quick) $(BENCH_FLAGS)
 
-bench-compare: ## Compare with tuned Debezium and Apache Kafka: latency, backlog, broker, saga and memory; PEERS=0 for pillion alone; QUICK=1
-	$(CARGO) build --release --package pillion --package pillion-bench --package pillion-saga --package pillion-tests --bins --example saga_load
+bench-compare: build-bench ## Compare with tuned Debezium and Apache Kafka: latency, backlog, broker, saga and memory; PEERS=0 for pillion alone; QUICK=1
+	$(CARGO) build --release --package pillion-saga --package pillion-tests --bin shop --example saga_load
 	@$(if $(filter 0 no false,$(PEERS)),$(BENCH) compare --without-peers,$(call with,kafka debezium) $(BENCH) compare) \
 		--directory $(BUILD)/bench --saga-load $(BUILD)/release/examples/saga_load \
 		$(if $(filter-out 0 no false,$(QUICK)),--rounds 1 --seconds 1) $(BENCH_COMPARE_FLAGS)

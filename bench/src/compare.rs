@@ -19,6 +19,7 @@ use crate::cdc::pipeline::{Pipeline, Steady};
 use crate::cdc::{Delivery, debezium_from_environment, in_turn};
 use crate::children::{OwnFolder, Paused};
 use crate::figures::{Figures, number};
+use crate::limits::settle;
 use crate::server::{Durability, KAFKA_PAUSE_SETTING, Kafka, Program};
 use crate::suite::StealClock;
 
@@ -30,6 +31,7 @@ const ORDERS_PER_SECOND: u64 = 500;
 /// runs, so the first is faster than most measured loads.
 const WARM_UP: [(u64, u64); 2] = [(5_000, 4), (1_000, 1)];
 
+const PEERS_HINT: &str = "Run `make bench-compare`, which fetches the peers, or pass --without-peers";
 const FOOTNOTES: &str = "\
 Each cell has the median, then the value of each round. The ratio is pillion's median divided by the other.
 Connector: rows have 500 bytes, and the consumer is librdkafka (kcat) with read_committed. Pillion delivers exactly once
@@ -140,8 +142,6 @@ impl Comparison {
     }
 }
 
-const PEERS_HINT: &str = "Run `make bench-compare`, which fetches the peers, or pass --without-peers";
-
 fn setting(text: &str) -> Result<(String, String)> {
     let (name, value) = text.split_once('=').context("a setting has the form KEY=VALUE")?;
     Ok((name.to_owned(), value.to_owned()))
@@ -194,7 +194,7 @@ impl Run<'_> {
                 let subjects = (0..self.binaries.len()).map(Subject::Pillion);
                 let subjects = subjects.chain(peers.iter().map(|peer| peer.subject).filter(takes_part));
                 for subject in in_turn(round, subjects.collect()) {
-                    eprintln!("round {round}: {subject:?}, {load:?}");
+                    eprintln!("round {round}: {}, {load}", subject.name());
                     let figures = if let Subject::Pillion(binary) = subject {
                         let delivery =
                             if load == Load::AtLeastOnce { Delivery::AtLeastOnce } else { Delivery::ExactlyOnce };
@@ -250,7 +250,7 @@ impl Run<'_> {
             options.broker_settings.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
         let mut brokers = Vec::new();
         if let Some(kafka) = &self.kafka {
-            eprintln!("starting and warming up Kafka, {durability:?}");
+            eprintln!("starting and warming up Kafka");
             // By default it would remove a deleted topic's files a minute later, during another load.
             let settings = [KAFKA_PAUSE_SETTING, ("log.segment.delete.delay.ms", "0")];
             let server = kafka.start_with(&folder.path().join("kafka"), durability, &settings, |command| command)?;
@@ -264,7 +264,7 @@ impl Run<'_> {
         }
         for round in self.rounds() {
             for (subject, paused, server) in in_turn(round, brokers.iter_mut().collect()) {
-                eprintln!("round {round}: {subject:?}, {durability:?} broker loads");
+                eprintln!("round {round}: {}, {} and other broker loads", subject.name(), Load::Bulk(durability));
                 *paused = None;
                 let results = broker::measure(server, durability, round, options.seconds);
                 server.check_running()?;
@@ -278,7 +278,7 @@ impl Run<'_> {
     fn saga(&mut self, program: &Path) -> Result<()> {
         for round in self.rounds() {
             eprintln!("round {round}: the saga");
-            crate::limits::settle(0);
+            settle(0);
             let orders = (ORDERS_PER_SECOND * self.options.seconds).to_string();
             let output = Command::new(program).args([&orders, "0"]).output();
             let output = output.with_context(|| format!("cannot start {}", program.display()))?;

@@ -181,6 +181,15 @@ fn what_is_wrong_is_said_and_fails() {
     }
 }
 
+#[test]
+fn a_comparison_that_cannot_run_names_what_is_missing() {
+    for (arguments, said) in [("--set commit.interval.ms", "KEY=VALUE"), ("--only saga", "needs --saga-load")] {
+        let output = bench(&format!("compare --without-peers --pillion {BENCH} {arguments}"));
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && error.contains(said), "{arguments}: {error}");
+    }
+}
+
 struct NullBroker(Child);
 
 impl Drop for NullBroker {

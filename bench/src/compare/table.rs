@@ -1,5 +1,7 @@
 //! The comparison's table: pillion's medians, those of a baseline, their ratio, and the value of every round.
 
+use std::fmt;
+
 use crate::figures::{Figures, number};
 use crate::latency::median;
 use crate::server::Durability::{self, Synced, Written};
@@ -49,36 +51,35 @@ type Figure = (&'static str, &'static str, &'static str);
 
 const LATENCY: [Figure; 2] = [("latency_p50_us", ", p50", "µs"), ("latency_p99_us", ", p99", "µs")];
 const ROUNDTRIP: [Figure; 2] = [("way_p50_us", ", p50", "µs"), ("way_p99_us", ", p99", "µs")];
-const ROWS: [Figure; 1] = [("rows_per_s", "", "rows/s")];
 const RECORDS: [Figure; 1] = [("records_per_s", "", "records/s")];
 const MEMORY: [Figure; 4] = [
-    ("connector_private_mb", ", connector, private", "MB"),
-    ("connector_peak_mb", ", connector, resident", "MB"),
-    ("broker_private_mb", ", broker, private", "MB"),
-    ("broker_peak_mb", ", broker, resident", "MB"),
+    ("connector_private_mb", ", connector's private memory", "MB"),
+    ("connector_peak_mb", ", connector's resident set", "MB"),
+    ("broker_private_mb", ", broker's private memory", "MB"),
+    ("broker_peak_mb", ", broker's resident set", "MB"),
 ];
 const TUNED: Baseline = Baseline::Peer(Subject::TunedDebezium);
 const KAFKA: Baseline = Baseline::Peer(Subject::Kafka);
 
-const LINES: [(&str, Load, &[Figure], Baseline); 18] = [
-    ("commit to consumer, 1,000 rows/s", Load::Steady(1_000), &LATENCY, TUNED),
-    ("commit to consumer, 1,000 rows/s", Load::Steady(1_000), &LATENCY, Baseline::Peer(Subject::DefaultDebezium)),
-    ("exactly once, 1 partition", Load::Steady(1_000), &LATENCY, Baseline::AtLeastOnce),
-    ("exactly once, 24 partitions", Load::Spread, &LATENCY, Baseline::AtLeastOnce),
-    ("commit to consumer, 100 rows/s", Load::Steady(100), &LATENCY, TUNED),
-    ("commit to consumer, 10,000 rows/s", Load::Steady(10_000), &LATENCY, TUNED),
-    ("rate that the writers reached of 10,000 rows/s", Load::Steady(10_000), &ROWS, TUNED),
-    ("backlog of one-row transactions", Load::Drain, &ROWS, TUNED),
-    ("bulk produce, synced", Load::Bulk(Synced), &RECORDS, KAFKA),
-    ("single records on 8 connections, synced", Load::Single, &RECORDS, KAFKA),
-    ("producer to consumer, synced", Load::Roundtrip, &ROUNDTRIP, KAFKA),
-    ("bulk produce, unsynced", Load::Bulk(Written), &RECORDS, KAFKA),
-    ("fetch", Load::Fetch, &[("mb_per_s", "", "MB/s")], KAFKA),
-    ("saga", Load::Saga, &[("orders_per_s", "", "orders/s")], Baseline::None),
-    ("memory at 1,000 rows/s", Load::Steady(1_000), &MEMORY, TUNED),
-    ("memory for the backlog", Load::Drain, &MEMORY, TUNED),
-    ("memory for bulk produce, synced", Load::Bulk(Synced), &MEMORY, KAFKA),
-    ("memory for bulk produce, unsynced", Load::Bulk(Written), &MEMORY, KAFKA),
+const LINES: [(Load, &[Figure], Baseline); 18] = [
+    (Load::Steady(1_000), &LATENCY, TUNED),
+    (Load::Steady(1_000), &LATENCY, Baseline::Peer(Subject::DefaultDebezium)),
+    (Load::Steady(1_000), &LATENCY, Baseline::AtLeastOnce),
+    (Load::Spread, &LATENCY, Baseline::AtLeastOnce),
+    (Load::Steady(100), &LATENCY, TUNED),
+    (Load::Steady(10_000), &LATENCY, TUNED),
+    (Load::Steady(10_000), &[("rows_per_s", ", rate reached", "rows/s")], TUNED),
+    (Load::Drain, &[("rows_per_s", "", "rows/s")], TUNED),
+    (Load::Bulk(Synced), &RECORDS, KAFKA),
+    (Load::Single, &RECORDS, KAFKA),
+    (Load::Roundtrip, &ROUNDTRIP, KAFKA),
+    (Load::Bulk(Written), &RECORDS, KAFKA),
+    (Load::Fetch, &[("mb_per_s", "", "MB/s")], KAFKA),
+    (Load::Saga, &[("orders_per_s", "", "orders/s")], Baseline::None),
+    (Load::Steady(1_000), &MEMORY, TUNED),
+    (Load::Drain, &MEMORY, TUNED),
+    (Load::Bulk(Synced), &MEMORY, KAFKA),
+    (Load::Bulk(Written), &MEMORY, KAFKA),
 ];
 
 /// All measurements of a run, in the order in which they were taken.
@@ -94,7 +95,7 @@ impl Table {
     /// Renders as Markdown what was measured of so many pillion binaries, which are numbered if there are several.
     pub(super) fn render(&self, binaries: usize) -> String {
         let mut lines = Vec::new();
-        for (label, load, figures, baseline) in LINES {
+        for (load, figures, baseline) in LINES {
             for (&(figure, suffix, unit), binary) in
                 figures.iter().flat_map(|figure| (0..binaries).map(move |binary| (figure, binary)))
             {
@@ -107,20 +108,20 @@ impl Table {
                     }
                     Baseline::None => ("", None),
                 };
-                let label = if binaries > 1 {
-                    format!("{label}{suffix} (#{})", binary + 1)
-                } else {
-                    format!("{label}{suffix}")
-                };
+                let label =
+                    if binaries > 1 { format!("{load}{suffix} (#{})", binary + 1) } else { format!("{load}{suffix}") };
                 match theirs {
                     Some((theirs, its_cell)) => {
                         lines.push([label, cell, name.to_owned(), its_cell, format!("{}×", number(ours / theirs))]);
                     }
+                    // A figure with several baselines is not repeated for those that were not measured.
                     None if lines.iter().any(|line| line[0] == label) => {}
                     None => lines.push([label, cell, "–".to_owned(), "–".to_owned(), "–".to_owned()]),
                 }
             }
         }
+        let compared: Vec<String> = lines.iter().filter(|line| line[2] != "–").map(|line| line[0].clone()).collect();
+        lines.retain(|line| line[2] != "–" || !compared.contains(&line[0]));
         aligned(&HEAD.map(str::to_owned), &lines)
     }
 
@@ -132,6 +133,23 @@ impl Table {
         let each: Vec<String> = values.iter().copied().map(number).collect();
         let spread = if each.len() > 1 { format!(" ({})", each.join("; ")) } else { String::new() };
         Some((median, format!("{} {unit}{spread}", number(median))))
+    }
+}
+
+impl fmt::Display for Load {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            Self::Steady(rate) => return write!(formatter, "commit to consumer, {} rows/s", number(*rate as f64)),
+            Self::AtLeastOnce => "commit to consumer, 1,000 rows/s, at least once",
+            Self::Spread => "commit to consumer, 1,000 rows/s, 24 partitions",
+            Self::Drain => "backlog of one-row transactions",
+            Self::Bulk(Synced) => "bulk produce, synced",
+            Self::Bulk(Written) => "bulk produce, unsynced",
+            Self::Single => "single records on 8 connections, synced",
+            Self::Roundtrip => "producer to consumer, synced",
+            Self::Fetch => "fetch, unsynced",
+            Self::Saga => "saga",
+        })
     }
 }
 

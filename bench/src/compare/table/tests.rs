@@ -37,10 +37,15 @@ fn without_peers_each_binary_is_compared_with_its_own_at_least_once() {
     assert_eq!(
         lines(&table, 2),
         [
-            "commit to consumer, 1,000 rows/s, p50 (#1)|900 µs|–|–|–",
-            "commit to consumer, 1,000 rows/s, p50 (#2)|600 µs|–|–|–",
-            "exactly once, 1 partition, p50 (#1)|900 µs|at least once, 1 partition|300 µs|3×",
-            "exactly once, 1 partition, p50 (#2)|600 µs|at least once, 1 partition|400 µs|1.5×",
+            "commit to consumer, 1,000 rows/s, p50 (#1)|900 µs|at least once, 1 partition|300 µs|3×",
+            "commit to consumer, 1,000 rows/s, p50 (#2)|600 µs|at least once, 1 partition|400 µs|1.5×",
         ]
     );
+}
+
+#[test]
+fn a_figure_without_any_baseline_is_shown_once() {
+    let mut table = Table::default();
+    add_rounds(&mut table, Subject::Pillion(0), Load::Steady(1_000), "latency_p99_us", &[700.0]);
+    assert_eq!(lines(&table, 1), ["commit to consumer, 1,000 rows/s, p99|700 µs|–|–|–"]);
 }
