@@ -120,16 +120,9 @@ impl Journal {
         }
     }
 
-    /// Removes the file at a stop, unless it is still needed. The sync threads have ended.
-    ///
-    /// # Errors
-    /// The disk's error.
-    pub(crate) fn close(&self) -> std::io::Result<()> {
-        if self.queue.lock().unsynced > 0 {
-            return Ok(());
-        }
-        self.file.lock().take();
-        journal::remove(&**self.files.disk(), &self.root)
+    /// Whether some records are durable only in the journal.
+    pub(crate) fn is_needed(&self) -> bool {
+        self.queue.lock().unsynced > 0
     }
 
     /// Asks the members to sync their segments.

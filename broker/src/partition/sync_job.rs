@@ -31,7 +31,8 @@ impl SyncJob for Partition {
                 self.release_journal(&mut state);
                 state.durable_end = end.offset;
                 has_closed_unwritten = state.log.has_closed_unwritten();
-                state.advance(end)
+                // An offline partition still syncs for the journal, but may end in an abort that its index lacks.
+                if state.closed.is_none() { state.advance(end) } else { Ready::default() }
             }
             // Its files may be gone already.
             Err(_) if state.closed.is_some() => Ready::default(),

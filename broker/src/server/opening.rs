@@ -34,13 +34,11 @@ pub(crate) struct KnownTopic {
 pub(crate) fn replay_journal(
     disk: &dyn Disk,
     root: &Path,
-    was_stopped_cleanly: bool,
+    is_obsolete: bool,
     topics: &[KnownTopic],
 ) -> Result<(), DataDirectoryError> {
     let names: HashMap<Uuid, &str> = topics.iter().map(|topic| (topic.id, &*topic.name)).collect();
-    journal::replay(disk, root, was_stopped_cleanly, |id, index| {
-        Some(root.join(format!("{}-{index}", names.get(&id)?)))
-    })
+    journal::replay(disk, root, is_obsolete, |id, index| Some(root.join(format!("{}-{index}", names.get(&id)?))))
 }
 
 /// Opens every partition, on up to `threads` threads. One whose log cannot be opened is offline; the others are

@@ -44,6 +44,7 @@ use crate::state::BrokerState;
 use crate::storage::data_directory::{DataDirectory, DataDirectoryError};
 use crate::storage::decompression::DecompressionPool;
 use crate::storage::disk::{Disk, OpenFiles, RealDisk, is_out_of_space};
+use crate::storage::journal;
 
 /// Why a broker did not start.
 #[derive(Debug, Error)]
@@ -306,6 +307,8 @@ fn open(
     let failed = |source| StartError::Catalogue { directory: root.clone(), source };
     let files = Arc::new(OpenFiles::new(Arc::clone(&disk), open_files));
     let catalogue = Catalogue::open(&files, &root, clean).map_err(failed)?;
+    // Kafka ignores a journal, so its entries say nothing about the segments of a directory that is adopted.
+    let is_journal_obsolete = clean || catalogue.is_new();
     if catalogue.is_new()
         && let Some(adoption) = kafka_directory::find(&*disk, &root, config.node_id, &config.topic_defaults())?
     {
@@ -333,7 +336,7 @@ fn open(
     let stored = |node_id| catalogue.broker_config(node_id).map_err(failed);
     let settings = SettingsInForce::new(config.clone(), stored(None)?, stored(Some(config.node_id))?);
     let known = known_topics(topics, settings.config())?;
-    replay_journal(shared.disk(), &root, clean, &known)?;
+    replay_journal(shared.disk(), &root, is_journal_obsolete, &known)?;
     let unreadable = |source| StartError::DataDirectory(DataDirectoryError::Io { path: root.clone(), source });
     let checkpoints = Checkpoints::read(shared.disk(), &root, clean, now_ms()).map_err(unreadable)?;
     let opened = open_topics(known, &root, &checkpoints, &shared, settings.config().log.recovery_threads);
@@ -432,8 +435,10 @@ fn close(state: &BrokerState, directory: DataDirectory) -> Result<(), StopError>
             return Err(DataDirectoryError::Io { path: root.to_owned(), source }.into());
         }
     }
-    if let Some(Err(source)) = state.partitions.journal.as_deref().map(Journal::close) {
-        return Err(DataDirectoryError::Io { path: state.data_directory().to_owned(), source }.into());
+    // Also without a journal: a crash during an earlier removal may have left format 2.
+    if !state.partitions.journal.as_deref().is_some_and(Journal::is_needed) {
+        let removed = journal::remove(state.partitions.disk(), state.data_directory());
+        removed.map_err(|source| DataDirectoryError::Io { path: state.data_directory().to_owned(), source })?;
     }
     state.catalogue.close()?;
     state.write_checkpoints().map_err(|error| StopError::Checkpoints(error.into()))?;

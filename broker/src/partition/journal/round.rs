@@ -58,7 +58,9 @@ impl Journal {
 
     fn create_file(&self) -> io::Result<JournalFile> {
         let (disk, first) = (&**self.files.disk(), self.queue.lock().waiting.front().cloned());
-        if first.is_some_and(|partition| partition.shared.space.is_low(disk)) {
+        let space = first.and_then(|partition| partition.shared.space.look(disk));
+        // The journal must not take the space that producers have left.
+        if space.is_some_and(|(space, free_min)| space.free < free_min.saturating_add(2 * self.capacity)) {
             return Err(io::Error::other("the disk is nearly full"));
         }
         JournalFile::create(disk, &self.root, self.capacity)

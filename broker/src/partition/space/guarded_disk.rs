@@ -24,7 +24,7 @@ struct GuardedFile {
 fn claim_of(path: &Path) -> Claim {
     let topic = || partition_of(path.parent()?.file_name()?.to_str()?).map(|(topic, _)| topic);
     match path.extension().and_then(|extension| extension.to_str()) {
-        Some("cleaned" | "quarantined") => Claim::Nothing,
+        Some("cleaned" | "quarantined" | "journal") => Claim::Nothing,
         Some("log") => match topic() {
             Some(topic) if is_internal(topic) => Claim::Half,
             Some(_) => Claim::Nothing,

@@ -25,7 +25,7 @@ const PROBE_BYTES: u64 = 256 << 10;
 /// How much of the reserve a write may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Claim {
-    /// Producers' records and compaction's copies.
+    /// Producers' records, compaction's copies and the journal.
     Nothing,
     /// The coordinators' records, so that consumer groups keep working.
     Half,

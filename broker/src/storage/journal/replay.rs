@@ -18,15 +18,15 @@ const OPEN_MAX: usize = 32;
 
 /// Restores and syncs the segments that the journal has entries for, then removes it. Does nothing without a journal.
 ///
-/// `directory_of` returns a partition's directory, or `None` if its topic was deleted. `was_stopped_cleanly` means that
-/// the segments are complete. Kafka may have changed them since the journal was written, so it is only removed.
+/// `directory_of` returns a partition's directory, or `None` if its topic was deleted. `is_obsolete` means that the
+/// segments are complete and Kafka may have changed them since the journal was written, so it is only removed.
 ///
 /// # Errors
 /// [`DataDirectoryError::Io`]. The journal stays, and replaying it again is harmless.
 pub(crate) fn replay(
     disk: &dyn Disk,
     root: &Path,
-    was_stopped_cleanly: bool,
+    is_obsolete: bool,
     directory_of: impl Fn(Uuid, i32) -> Option<PathBuf>,
 ) -> Result<(), DataDirectoryError> {
     let path = root.join(JOURNAL);
@@ -36,7 +36,7 @@ pub(crate) fn replay(
     };
     let mut header = [0; HEADER_BYTES];
     file.read_at(0, &mut header).map_err(failed(&path))?;
-    if let Some(generation) = format::generation(&header).filter(|_| !was_stopped_cleanly) {
+    if let Some(generation) = format::generation(&header).filter(|_| !is_obsolete) {
         let mut segments = RestoredSegments { disk, open: HashMap::new() };
         let (mut position, mut frame) = (FIRST_FRAME, Vec::new());
         while read_frame(&*file, position, generation, &mut frame).map_err(failed(&path))? {
