@@ -92,8 +92,8 @@ BROWSER_PYTHON ?= $(or $(shell for python in python3 /usr/bin/python3; do $$pyth
 build-bench:
 	$(CARGO) build --release --package pillion --package pillion-bench
 
-simulate: ## Check the log against a model on a simulated failing disk until a check fails; SEED=n replays one run
-	PILLION_SIMULATE=$(SEED) $(CARGO) test --release --package pillion-broker --lib -- --ignored --nocapture \
+simulate: ## Check the log against a model on a simulated failing disk until a check fails; SEED=n replays one run; STORIES=n runs so many
+	PILLION_SIMULATE=$(SEED) PILLION_STORIES=$(STORIES) $(CARGO) test --release --package pillion-broker --lib -- --ignored --nocapture \
 		log::simulation::stories_without_end
 
 test-portable: ## Run the broker's tests with the macOS replacements for Linux-only system calls

@@ -66,6 +66,8 @@ impl Content {
         if end > self.visible.length() {
             self.set_length(end);
         }
+        // A sync covers the length that these bytes need, also after a failed one.
+        self.length_is_dirty |= end > self.durable.length();
         self.visible.write(offset, bytes);
         self.note(place(offset).0..=place(end - 1).0);
     }

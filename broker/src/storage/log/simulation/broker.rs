@@ -6,9 +6,12 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
+use super::journaling::SimulatedJournal;
 use crate::metadata::checkpoints::{CheckpointFiles, Checkpoints};
 use crate::partition::PartitionCheckpoint;
+use crate::storage::data_directory::DataDirectoryError;
 use crate::storage::disk::{Disk, OpenFiles, SimulatedDisk};
+use crate::storage::journal;
 use crate::storage::log::dirty::Dirty;
 use crate::storage::log::{Log, LogConfig, LogError, LogPosition, Opening};
 
@@ -33,6 +36,7 @@ pub(super) struct SimulatedBroker {
     pub(super) is_async: bool,
     /// A sync that has begun, and the end it makes durable.
     pub(super) pending: Option<(Dirty, LogPosition)>,
+    pub(super) journal: SimulatedJournal,
     checkpoint_files: CheckpointFiles,
 }
 
@@ -62,6 +66,10 @@ impl SimulatedBroker {
         let clean = disk.read_small(Path::new(CLEAN_MARKER), 10).map_err(failed)?.is_some();
         // The catalogue keeps the epoch; its log is not what is tested here.
         let leader_epoch = if clean { epoch_before } else { epoch_before + 1 };
+        journal::replay(disk, root, clean, |_, _| Some(DIRECTORY.into())).map_err(|error| match error {
+            DataDirectoryError::Io { source, .. } => failed(source),
+            other => panic!("the replay fails: {other}"),
+        })?;
         let opening = Checkpoints::read(disk, root, clean, now_ms).map_err(failed)?.opening("t", 0);
         check(&opening);
         let files = Arc::new(OpenFiles::new(Arc::new(disk.clone()), open_files));
@@ -81,6 +89,7 @@ impl SimulatedBroker {
             durable_end: high_watermark.offset,
             is_async,
             pending: None,
+            journal: SimulatedJournal::default(),
             checkpoint_files,
         };
         if !clean {
@@ -101,16 +110,18 @@ impl SimulatedBroker {
         self.checkpoint_files.write_one(&self.disk, Path::new(ROOT), checkpoint)
     }
 
-    /// Takes what is dirty.
+    /// Takes what is dirty, unless the journal has the log.
     pub(super) fn begin_sync(&mut self) {
-        self.pending = Some((self.log.dirty(), self.log.end()));
+        self.pending = self.journal.round.is_none().then(|| (self.log.dirty(), self.log.end()));
     }
 
     /// Syncs what was taken, or is dirty now.
     pub(super) fn finish_sync(&mut self) -> Synced {
+        self.finish_round();
         let (dirty, end) = self.pending.take().unwrap_or_else(|| (self.log.dirty(), self.log.end()));
         if dirty.sync(&self.disk).is_ok() {
             self.log.synced(&dirty);
+            self.journal.is_needed = false;
             self.durable_end = end.offset;
             self.advance(end);
             return Synced::Done;
@@ -128,7 +139,7 @@ impl SimulatedBroker {
         }
     }
 
-    fn advance(&mut self, to: LogPosition) {
+    pub(super) fn advance(&mut self, to: LogPosition) {
         if to.offset > self.high_watermark.offset {
             self.high_watermark = to;
             self.log.producers_mut().high_watermark_moved(to.offset);
@@ -139,12 +150,15 @@ impl SimulatedBroker {
     pub(super) fn stop(&mut self) -> Result<Synced, LogError> {
         let failed = |source| LogError::Io { path: ROOT.into(), source };
         self.pending = None;
+        self.finish_round();
         if self.log.prepare_close(false)? {
             let synced = self.finish_sync();
             if synced != Synced::Done {
                 return Ok(synced);
             }
         }
+        assert!(!self.journal.is_needed, "a stop syncs every log that has journal entries");
+        journal::remove(&self.disk, Path::new(ROOT)).map_err(failed)?;
         self.write_checkpoint_files().map_err(failed)?;
         self.disk.replace_small(Path::new(CLEAN_MARKER), b"clean").map_err(failed)?;
         Ok(Synced::Done)

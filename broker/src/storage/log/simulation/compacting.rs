@@ -20,6 +20,13 @@ impl Simulation {
         let round = self.broker.log.begin_round(high_watermark, now_ms).expect("is due");
         assert!(cleanable.bound <= self.broker.last_stable_offset(), "{cleanable:?} holds what is not stable");
         self.check_lag(cleanable.first_dirty_offset, cleanable.bound);
+        // A replay would write into the segments that this round replaces.
+        if self.broker.journal.has_entries {
+            let ended = self.checkpoint_journal();
+            if ended.is_some() || self.broker.journal.has_entries {
+                return ended;
+            }
+        }
         let horizon_ms = now_ms + self.broker.config.delete_retention_ms;
         self.model.rounds.push(BegunRound { bound: cleanable.bound, horizon_ms });
         let (mut place, mut failed) = (0, false);

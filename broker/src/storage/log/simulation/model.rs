@@ -77,6 +77,8 @@ pub(super) struct Model {
     pub(super) began_anew: i64,
     /// A start did not know the recovery point, nor which offsets compaction left out.
     pub(super) may_have_holes: bool,
+    /// The file that says whether the log was compacted has been lost.
+    pub(super) lost_cleaned_to: bool,
     /// The furthest log start that was written down durably.
     pub(super) start_durable: i64,
     /// The furthest log start decided.

@@ -29,6 +29,14 @@ pub(super) enum Operation {
     BeginSync,
     /// Syncs that, and takes note.
     FinishSync,
+    /// Copies the log's tail into a journal frame.
+    BeginRound,
+    /// Writes and syncs that frame; the disk operation of this number among those two fails.
+    FinishRound {
+        failing: Option<u64>,
+    },
+    /// Syncs the log and resets the journal.
+    CheckpointJournal,
     Roll,
     SaveEpochs,
     PrepareCheckpoint,
@@ -165,7 +173,7 @@ impl Change {
 
 impl Operation {
     pub(super) fn draw(random: &mut StdRng) -> Self {
-        match random.random_range(0..100) {
+        match random.random_range(0..120) {
             0..36 => Self::Append(Draft::draw(random)),
             36..38 => Self::DeleteAll {
                 free_bytes: pick(random, &[None, None, Some(0), Some(30), Some(100), Some(300)]),
@@ -200,7 +208,10 @@ impl Operation {
             93..97 => Self::CutPower { after: skewed(random, 60) },
             97 => Self::FailOne { after: skewed(random, 40) },
             98 => Self::Fill { bytes: pick(random, &[0, 100, 1_000, 5_000]) },
-            _ => Self::MakeRoom,
+            99 => Self::MakeRoom,
+            100..105 => Self::BeginRound,
+            105..118 => Self::FinishRound { failing: random.random_ratio(1, 12).then(|| random.random_range(1..=2)) },
+            _ => Self::CheckpointJournal,
         }
     }
 }

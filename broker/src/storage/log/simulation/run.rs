@@ -10,14 +10,17 @@ use rand::{Rng, SeedableRng};
 
 use super::broker::{DIRECTORY, ROOT, SimulatedBroker, Synced};
 use super::checks::Held;
+use super::journaling::check_format;
 use super::model::Model;
 use super::operations::{Change, Operation, pick};
 use crate::metadata::checkpoints::{CHECKPOINTS, LOG_STARTS};
+use crate::storage::data_directory::META;
 use crate::storage::disk::{Disk, SimulatedDisk, is_out_of_space};
 use crate::storage::log::{LogConfig, LogError};
+use crate::storage::names::RECOVERY_POINTS;
 
 /// Steps of a story.
-const STEPS: usize = 70;
+const STEPS: usize = 80;
 
 /// What was done so far, to be told when it went wrong.
 pub(super) type Story = Arc<Mutex<Vec<String>>>;
@@ -56,6 +59,7 @@ pub(super) fn run(seed: u64, story: &Story) {
     let is_async = random.random_ratio(1, 4);
     story.lock().push(format!("{config:?}, async {is_async}"));
     let broker = SimulatedBroker::start(&disk, config, 1_000_000, -1, (open_files, is_async), |_| ()).expect("starts");
+    disk.replace_small(&Path::new(ROOT).join(META), b"pillion.format=1\n").expect("writes");
     let (model, story) = (Model::default(), Arc::clone(story));
     let mut simulation =
         Simulation { disk, broker, model, random, held: Vec::new(), open_files, is_over: false, story };
@@ -111,11 +115,12 @@ impl Simulation {
             }
             Operation::BeginSync => self.broker.begin_sync(),
             Operation::FinishSync => return self.finish_sync(),
+            Operation::BeginRound => self.broker.begin_round(),
+            Operation::FinishRound { failing } => self.finish_round(failing),
+            Operation::CheckpointJournal => return self.checkpoint_journal(),
             Operation::Roll => {
-                let now_ms = self.broker.now_ms;
-                let rolled = self.broker.log.end().position > 0;
-                if rolled {
-                    let _ = self.broker.log.roll(now_ms);
+                if self.broker.log.end().position > 0 {
+                    let _ = self.broker.log.roll(self.broker.now_ms);
                 }
             }
             Operation::SaveEpochs => {
@@ -151,8 +156,7 @@ impl Simulation {
             Operation::Check => self.check_all(),
             Operation::CloseAndReopen => {
                 let stopped = self.broker.stop();
-                self.model.high_watermark = self.broker.high_watermark.offset;
-                self.model.durable_end = self.broker.durable_end;
+                self.note_durable();
                 return Some(match stopped {
                     Ok(Synced::Done) => End::Stopped,
                     Ok(Synced::Failed) => End::SyncFailed,
@@ -169,10 +173,15 @@ impl Simulation {
         None
     }
 
-    pub(super) fn finish_sync(&mut self) -> Option<End> {
-        let synced = self.broker.finish_sync();
+    /// From now on, no crash may lose what the broker takes for durable.
+    pub(super) fn note_durable(&mut self) {
         self.model.high_watermark = self.broker.high_watermark.offset;
         self.model.durable_end = self.broker.durable_end;
+    }
+
+    pub(super) fn finish_sync(&mut self) -> Option<End> {
+        let synced = self.broker.finish_sync();
+        self.note_durable();
         match synced {
             Synced::Done => None,
             Synced::Failed => Some(pick(&mut self.random, &[End::SyncFailed, End::PowerCut])),
@@ -213,7 +222,7 @@ impl Simulation {
         let mut cuts = if self.random.random_ratio(1, 3) { self.random.random_range(1..3) } else { 0 };
         self.broker = loop {
             if cuts > 0 {
-                self.disk.cut_power_at(self.disk.operations() + self.random.random_range(1..20));
+                self.disk.cut_power_at(self.disk.operations() + self.random.random_range(1..32));
             }
             match self.start() {
                 Ok(broker) => break broker,
@@ -225,6 +234,7 @@ impl Simulation {
                 }
                 // The broker repeats the recovery when there is room.
                 Err(error) if is_out_of_space(&error) => self.disk.set_capacity(u64::MAX),
+                Err(error) if self.is_unexplained_gap(&error) => return self.is_over = true,
                 Err(error) => panic!("the log cannot be opened: {error} {:?}", std::error::Error::source(&error)),
             }
         };
@@ -245,6 +255,12 @@ impl Simulation {
         if self.is_over { self.check_durable() } else { self.check_recovered() }
     }
 
+    /// Whether the start refused a gap that only a lost checkpoint file could explain. It then asks the operator.
+    fn is_unexplained_gap(&self, error: &LogError) -> bool {
+        let may_have_gap = self.model.may_have_holes || self.model.lost_cleaned_to && self.model.compacted_below() > 0;
+        may_have_gap && crate::storage::in_words(error).contains("are missing between segment")
+    }
+
     /// A checkpoint file is gone, or holds something else.
     fn lose_checkpoint(&mut self) {
         let lost = pick(&mut self.random, &CHECKPOINTS);
@@ -257,12 +273,14 @@ impl Simulation {
             None => self.disk.remove(&path).and_then(|()| self.disk.sync_directory(Path::new(ROOT))),
         };
         done.expect("writes");
+        self.model.lost_cleaned_to |= ![RECOVERY_POINTS, LOG_STARTS].contains(&lost);
         if lost == LOG_STARTS {
             self.model.lost_log_start();
         }
     }
 
     fn start(&mut self) -> Result<SimulatedBroker, LogError> {
+        check_format(&self.disk);
         let (config, now_ms, epoch) = (self.broker.config, self.broker.now_ms, self.broker.leader_epoch);
         let (model, mut is_known) = (&self.model, true);
         let how = (self.open_files, self.broker.is_async);
