@@ -124,6 +124,30 @@ fn a_log_cut_anywhere_is_found_and_is_damage_where_it_was_synced() {
 }
 
 #[test]
+fn a_hole_that_the_journal_may_fill_needs_no_backup_unless_it_was_synced() {
+    let kafka = KafkaFixture::unpack();
+    let partition = kafka.data().join("idempotent-0");
+    let file = &files_named(&partition, ".log")[0];
+    let mut bytes = fs::read(file).unwrap();
+    bytes[..40].fill(0);
+    overwrite(file, &bytes);
+    fs::remove_file(kafka.data().join(".kafka_cleanshutdown")).unwrap();
+    fs::write(kafka.data().join("pillion.journal"), [0; 4096]).unwrap();
+    let meta = kafka.data().join("meta.properties");
+    fs::write(&meta, fs::read_to_string(&meta).unwrap() + "\npillion.format=2\n").unwrap();
+    assert_eq!(worst(&partition), Severity::Damage);
+
+    fs::remove_file(kafka.data().join("recovery-point-offset-checkpoint")).unwrap();
+    let found = findings(&kafka.data());
+    assert!(found.iter().any(|finding| finding.advice.contains("pillion.journal")), "{found:#?}");
+    assert!(found.iter().all(|finding| finding.file != meta && !finding.file.ends_with("pillion.journal")));
+    assert_eq!(worst(&partition), Severity::Repairable);
+
+    fs::remove_file(kafka.data().join("pillion.journal")).unwrap();
+    assert_eq!(worst(&partition), Severity::Damage);
+}
+
+#[test]
 fn zeroes_behind_the_last_batch_are_no_damage() {
     let kafka = KafkaFixture::unpack();
     let partition = kafka.data().join("txn-0");

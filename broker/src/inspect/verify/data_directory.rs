@@ -7,6 +7,7 @@ use super::super::finding::{Findings, REBUILT};
 use super::super::{InspectError, entries, file_name, small_file};
 use super::{Report, completeness, partition_directory};
 use crate::storage::log::format::{offset_checkpoint, partition_metadata};
+use crate::storage::names::JOURNAL;
 
 type Offsets = HashMap<(String, i32), i64>;
 
@@ -18,6 +19,7 @@ pub(super) struct DataDirectory {
     log_starts: Offsets,
     high_watermarks: Offsets,
     was_stopped_cleanly: bool,
+    has_journal: bool,
 }
 
 /// What it says of one partition.
@@ -33,6 +35,8 @@ pub(super) struct Known {
     pub(super) high_watermark: Option<i64>,
     /// Everything was synced, and nothing written since.
     pub(super) was_stopped_cleanly: bool,
+    /// The next start replays a journal, which may restore records above the recovery point.
+    pub(super) awaits_replay: bool,
 }
 
 impl DataDirectory {
@@ -51,6 +55,7 @@ impl DataDirectory {
             log_starts: offsets("log-start-offset-checkpoint")?,
             high_watermarks: offsets("replication-offset-checkpoint")?,
             was_stopped_cleanly: directory.join(".kafka_cleanshutdown").exists(),
+            has_journal: directory.join(JOURNAL).exists(),
         };
         Ok(this)
     }
@@ -75,6 +80,7 @@ impl DataDirectory {
             log_start: offset(&self.log_starts),
             high_watermark: offset(&self.high_watermarks),
             was_stopped_cleanly: self.was_stopped_cleanly,
+            awaits_replay: self.has_journal && !self.was_stopped_cleanly,
         }
     }
 }

@@ -17,6 +17,8 @@ use crate::storage::log::format::leader_epoch_checkpoint;
 pub(super) const RESTORE: &str = "move the partition's files aside and restore them from a backup or a replica";
 const CUT: &str =
     "no action needed: the broker truncates the log here at startup; nothing after this point was confirmed as durable";
+const REPLAYED: &str =
+    "start the broker, which restores acknowledged records from pillion.journal, then stop it and verify again";
 const FELL: &str = "no action needed: Apache Kafka took the log back and resumed from its own last leader epoch";
 const UNSAVED: &str = "no action needed: the broker records it at its next checkpoint or startup";
 const LIVE: &str = "no action needed while the broker runs: the next clean shutdown removes them";
@@ -150,7 +152,11 @@ impl LogCheck {
             files.findings.damage(position, what, RESTORE);
         } else if first > expected {
             let what = format!("offsets {expected} to {} are missing, and there is no sign of compaction", first - 1);
-            files.gaps.damage(position, what, RESTORE);
+            if self.known.awaits_replay && self.known.recovery_point.is_none_or(|point| expected >= point) {
+                files.gaps.repairable(position, what, REPLAYED);
+            } else {
+                files.gaps.damage(position, what, RESTORE);
+            }
         }
     }
 
@@ -215,7 +221,9 @@ impl LogCheck {
             (Some(point), Some(next)) => next < point,
             _ => false,
         };
-        if at_end && self.is_last && !was_synced && !self.known.was_stopped_cleanly {
+        if self.known.awaits_replay && !was_synced {
+            files.findings.repairable(position, what, REPLAYED);
+        } else if at_end && self.is_last && !was_synced && !self.known.was_stopped_cleanly {
             files.findings.repairable(position, what, CUT);
         } else {
             files.findings.damage(position, what, RESTORE);
@@ -277,7 +285,7 @@ impl LogCheck {
             findings.repairable(
                 None,
                 format!("the log ends at offset {end}, before its log start offset {log_start}"),
-                REBUILT,
+                if self.known.awaits_replay { REPLAYED } else { REBUILT },
             );
         }
     }
