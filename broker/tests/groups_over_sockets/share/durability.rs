@@ -34,12 +34,17 @@ fn confirmed_acknowledgements_survive_a_power_cut() {
 
 #[test]
 fn an_acknowledgement_waits_for_its_sync_and_reports_a_failed_one() {
+    check_acknowledgement_sync(&[], "/data/pillion.journal");
+    check_acknowledgement_sync(&[("log.journal.bytes", "0")], STATE_DIRECTORY);
+}
+
+fn check_acknowledgement_sync(settings: &[(&str, &str)], synced: &str) {
     let disk = SimulatedDisk::new();
-    let broker = start_on(&disk, &[]);
+    let broker = start_on(&disk, settings);
     let (_, topic_id) = queue(&broker, &["a", "b"]);
     let mut consumer = Consumer::join(&broker, "a", topic_id);
     consumer.fetch();
-    let held = disk.hold_syncs_of(STATE_DIRECTORY);
+    let held = disk.hold_syncs_of(synced);
     let request = consumer.acknowledge_request(&[(0, 0, &[ACCEPT])]);
     consumer.client.send(&request, 2);
     eventually("the sync", || held.waiting() > 0);
