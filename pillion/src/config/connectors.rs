@@ -30,6 +30,7 @@ pub(crate) struct NamedConnector {
 pub(super) fn read(
     plain: &Settings,
     named: &Named,
+    has_broker: bool,
     problems: &mut Vec<String>,
     warnings: &mut Vec<String>,
 ) -> (Option<ConnectorConfig>, Vec<NamedConnector>) {
@@ -48,7 +49,7 @@ pub(super) fn read(
             inherited_problems.retain(|problem| problem.starts_with("capture = "));
         }
         problems.extend(inherited_problems.iter().cloned());
-        connector = (!is_inherited_only).then_some(config);
+        connector = (!is_inherited_only).then(|| with_commit_interval(config, plain, has_broker));
     }
     let mut others = Vec::with_capacity(named.len());
     for (name, own) in named {
@@ -62,6 +63,7 @@ pub(super) fn read(
             found.extend(unset.into_iter().filter(|(key, _)| is_new(key)).map(|(_, problem)| problem));
             found.extend(invalid(&config).into_iter().filter(|problem| !inherited_problems.contains(problem)));
             let is_bootstrap_given = settings.contains_key(keys::BOOTSTRAP_SERVERS);
+            let config = with_commit_interval(config, &settings, has_broker);
             others.push(NamedConnector { name: name.clone(), config, is_bootstrap_given });
         }
         problems.extend(found.into_iter().map(|problem| format!("connector {name}: {problem}")));
@@ -77,6 +79,14 @@ pub(super) fn read(
     });
     warnings.extend(messages::assign(first.into_iter().chain(rest)));
     (connector, others)
+}
+
+/// Commits to the process's own broker are cheap, so they are spaced only if `commit.interval.ms` is set.
+fn with_commit_interval(mut config: ConnectorConfig, settings: &Settings, has_broker: bool) -> ConnectorConfig {
+    if has_broker && !settings.contains_key(keys::BOOTSTRAP_SERVERS) && !settings.contains_key("commit.interval.ms") {
+        config.commit_interval = std::time::Duration::ZERO;
+    }
+    config
 }
 
 /// The plain keys without those that are only there for a named connector of the other kind to inherit.

@@ -80,7 +80,9 @@ impl Configuration {
                 .apply(config);
         }
         let (connector, named_connectors) = match parts.connector {
-            true => connectors::read(&reader.settings, &named, &mut reader.problems, &mut reader.warnings),
+            true => {
+                connectors::read(&reader.settings, &named, parts.broker, &mut reader.problems, &mut reader.warnings)
+            }
             false => (None, Vec::new()),
         };
         let (console, console_options) = reader.console();

@@ -238,7 +238,7 @@ pub(super) const KEYS: &[Key] = &[
             "commit.interval.ms",
             "long",
             "0 to 10",
-            "the minimum time between two Kafka transaction commits, which limits disk syncs",
+            "the minimum time between two Kafka transaction commits, which limits disk syncs; with the process's own broker, it applies only if it is set",
         ),
         "2",
     ),

@@ -35,6 +35,18 @@ fn settings_reach_the_broker_and_the_connector() {
 }
 
 #[test]
+fn commits_to_the_own_broker_are_spaced_only_if_the_interval_is_set() {
+    let interval = |broker, extra: &[&str]| {
+        let given = [&["postgres.url=postgresql://shop@db/orders"], extra].concat();
+        read(&given, Parts { broker, connector: true }).unwrap().connector.unwrap().commit_interval.as_millis()
+    };
+    assert_eq!(interval(true, &[]), 0);
+    assert_eq!(interval(true, &["commit.interval.ms=2"]), 2);
+    assert_eq!(interval(true, &["bootstrap.servers=kafka:9092"]), 2);
+    assert_eq!(interval(false, &["bootstrap.servers=kafka:9092"]), 2);
+}
+
+#[test]
 fn keys_of_a_part_that_does_not_run_are_left_alone() {
     read(&["slot.name=Not A Slot", "num.partitions=3"], BROKER).unwrap();
 }
