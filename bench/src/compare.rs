@@ -36,6 +36,7 @@ const FOOTNOTES: &str = "\
 Each cell has the median, then the value of each round. The ratio is pillion's median divided by the other.
 Connector: rows have 500 bytes, and the consumer is librdkafka (kcat) with read_committed. Pillion delivers exactly once
 unless noted, and its broker syncs every write. Debezium delivers at least once into a Kafka that does not sync.
+Pillion's connector is a separate process with commit.interval.ms=0, as in pillion run, unless --set names that key.
 Broker: records have 1 KiB, on one partition. Bulk produce sends batches of 100, and fetch reads 1 MiB from the page cache.
 Memory is the peak during the load. Private memory excludes mapped files. The JVM of Debezium has no heap limit.";
 

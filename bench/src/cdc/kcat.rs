@@ -38,7 +38,7 @@ impl Kcat {
         output.set_read_timeout(Some(SILENCE_MAX))?;
         let mut command = Command::new("kcat");
         // `-F` keeps it from reading the user's configuration.
-        command.args(["-F", "/dev/null", "-C", "-q", "-b", address, "-t", topic]);
+        command.args(["-q", "-F", "/dev/null", "-C", "-b", address, "-t", topic]);
         command.args(["-X", "isolation.level=read_committed"]).args(arguments);
         let child = Child::start_with_output("the consumer", command, OwnedFd::from(input).into(), log)
             .context("kcat is required. On Debian, install the kcat package")?;

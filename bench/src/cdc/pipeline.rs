@@ -47,7 +47,8 @@ pub(crate) struct Pipeline {
 }
 
 impl Pipeline {
-    /// Starts pillion's connector and broker, each with these further settings.
+    /// Starts pillion's connector and broker, each with these further settings. Unless they say otherwise, the
+    /// connector commits without a pause, as in `pillion run`.
     pub(crate) fn pillion(
         directory: &Path,
         program: &Program,
@@ -58,7 +59,9 @@ impl Pipeline {
         let mut ways = Ways::new(directory.to_owned(), program.clone(), None, None, delivery)?;
         ways.broker_settings = broker_settings.to_vec();
         let arguments = connector_settings.iter().map(|(name, value)| format!("--set={name}={value}"));
-        Self::start(&ways, Side::Pillion, Database::start()?, arguments.collect())
+        let has_interval = connector_settings.iter().any(|(name, _)| name == "commit.interval.ms");
+        let interval = (!has_interval).then(|| "--set=commit.interval.ms=0".to_owned());
+        Self::start(&ways, Side::Pillion, Database::start()?, arguments.chain(interval).collect())
     }
 
     /// Starts Debezium and Apache Kafka, both of which may be paused.
@@ -122,7 +125,7 @@ impl Pipeline {
     /// walsender is paused, so the connector stays warm and gets no head start.
     pub(crate) fn drain(&mut self, rows: u64) -> Result<Figures> {
         let offset = Connection::open(self.relay.address())?.end_offsets(TOPIC, 1)?[0];
-        let walsender = Paused::new(self.database.wait_streaming(SLOT, || self.relay.check_running())?)?;
+        let walsender = self.pause_walsender()?;
         let backlog = backlog::write(&self.database, Shape::Single, rows)?;
         let mut consumer = Kcat::counting(self.relay.address(), TOPIC, offset, rows, &self.relay.log("consumer"))?;
         settle(0);
@@ -135,6 +138,21 @@ impl Pipeline {
         })?;
         backlog.remove(&self.database)?;
         Ok(figures)
+    }
+
+    /// Pauses the walsender while it waits for WAL. At other times it may hold a lock that would block the database.
+    fn pause_walsender(&mut self) -> Result<Paused> {
+        let walsender = self.database.wait_streaming(SLOT, || self.relay.check_running())?;
+        let pid = walsender.id();
+        let idle =
+            format!("SELECT 1 FROM pg_stat_activity WHERE pid = {pid} AND wait_event ILIKE 'WalSenderWaitForWal'");
+        self.database.wait("the walsender to be idle", Duration::from_millis(10), || {
+            if self.database.maybe_text(&idle)?.is_none() {
+                return Ok(None);
+            }
+            let paused = Paused::new(walsender)?;
+            Ok(self.database.maybe_text(&idle)?.map(|_| paused))
+        })
     }
 
     /// Adds the peak memory to the figures of a load. If the connector or the broker has ended, that is the error.
