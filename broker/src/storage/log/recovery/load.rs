@@ -2,6 +2,8 @@
 
 use std::io;
 
+use pillion_wire::records::BatchHeader;
+
 use super::super::LogConfig;
 use super::super::dirty::{DirtyFiles, FileName};
 use super::super::epochs::LeaderEpochs;
@@ -34,6 +36,20 @@ pub(super) struct Trust {
     pub(super) quarantined: Vec<i64>,
 }
 
+impl Trust {
+    /// The offset below which a scan from the position `start` adds no index entries.
+    ///
+    /// Resuming trusts that both indexes are on disk below the recovery point: there none of them grows alone, and made
+    /// anew the offset index goes first and comes last.
+    fn indexed_to(&self, start: u64) -> i64 {
+        match start {
+            0 => i64::MIN,
+            _ if self.everything => i64::MAX,
+            _ => self.below,
+        }
+    }
+}
+
 /// The segments found in a directory.
 pub(super) struct Loaded {
     pub(super) segments: Vec<Segment>,
@@ -50,6 +66,8 @@ pub(super) struct SegmentLoader<'a> {
     dirty: &'a mut DirtyFiles,
     segments: Vec<Segment>,
     next_offset: i64,
+    /// The base offset of the segment after the one that is being loaded.
+    next_base: Option<i64>,
     bytes_verified: u64,
 }
 
@@ -62,7 +80,16 @@ impl<'a> SegmentLoader<'a> {
         dirty: &'a mut DirtyFiles,
         first_offset: i64,
     ) -> Self {
-        Self { files, config, epochs, dirty, segments: Vec::new(), next_offset: first_offset, bytes_verified: 0 }
+        Self {
+            files,
+            config,
+            epochs,
+            dirty,
+            segments: Vec::new(),
+            next_offset: first_offset,
+            next_base: None,
+            bytes_verified: 0,
+        }
     }
 
     /// Loads the segments with these base offsets, as far as they continue the log.
@@ -76,6 +103,7 @@ impl<'a> SegmentLoader<'a> {
         let mut hole = None;
         for (place, base) in bases.iter().copied().enumerate() {
             let next = bases.get(place + 1).copied();
+            self.next_base = next;
             // Where the recovery point is the next segment's begin, it may be older than the roll: this one's end must
             // be found.
             let is_trusted = trust.everything || next.is_some_and(|next| next < trust.below);
@@ -286,19 +314,14 @@ impl<'a> SegmentLoader<'a> {
     fn scan_into(&mut self, mut segment: Segment, start: u64, trust: &Trust) -> io::Result<bool> {
         let (base, file) = (segment.base_offset, segment.file(self.files)?);
         let length = file.length()?;
-        // Resuming trusts that both indexes are on disk below the recovery point: there none of them grows alone, and
-        // made anew the offset index goes first and comes last.
-        let indexed_to = match start {
-            0 => i64::MIN,
-            _ if trust.everything => i64::MAX,
-            _ => trust.below,
-        };
+        let indexed_to = trust.indexed_to(start);
         segment.grown = length;
         let (mut least, mut has_gap) = (base, false);
         let mut scanner = BatchScanner::new(file, start, length);
         loop {
             let at = scanner.position();
             let next = if trust.everything { scanner.next_header()? } else { scanner.next_verified()? };
+            let next = next.filter(|(_, header)| at == start && start > 0 || !self.overlaps_next(header, least));
             let Some((_, header)) = next.filter(|(_, header)| {
                 let is_first = at == start && start > 0;
                 // A base offset is outside the checksum. One that leaves the compacted range by a gap is damaged.
@@ -364,6 +387,11 @@ impl<'a> SegmentLoader<'a> {
             self.files.disk().sync_directory(self.files.directory())?;
         }
         segment.offsets.flush_durably(self.files, base)
+    }
+
+    /// Whether a batch skips offsets after `least` and reaches into the next segment, which no compaction explains.
+    fn overlaps_next(&self, header: &BatchHeader, least: i64) -> bool {
+        header.base_offset > least && self.next_base.is_some_and(|next| header.last_offset() >= next)
     }
 
     /// Whether a batch at `offset` continues a log that ends at `end`.

@@ -255,3 +255,19 @@ fn a_segment_that_recovery_makes_active_again_can_be_read_while_its_index_grows(
     log.flush_indexes().expect("writes");
     assert_eq!(bases(&log, log.end()), Vec::from_iter(0..30));
 }
+
+#[test]
+fn a_damaged_base_offset_that_reaches_into_the_next_segment_does_not_cut_the_log() {
+    let disk = SimulatedDisk::new();
+    let mut log = open(&disk, OPENING);
+    (0..2).for_each(|_| _ = plain(&mut log, 0));
+    let last_batch = log.size();
+    plain(&mut log, 0);
+    log.roll(0).expect("rolls");
+    plain(&mut log, 0);
+    log.sync().expect("syncs");
+    // The last batch of the first segment moves from offset 2 to 3, where the next segment begins.
+    disk.flip_bit(path("00000000000000000000.log"), last_batch + 7, 0).expect("flips");
+    assert!(try_open(&disk, config(), Opening { recovery_point: 3, ..OPENING }).is_err());
+    assert_eq!(quarantined(&disk), [0; 0]);
+}
