@@ -148,6 +148,7 @@ fn a_journal_that_cannot_be_written_or_synced_costs_no_record() {
             machine.read(JOURNAL).is_none()
         });
         machine.lose_unsynced();
+        machine.disk.fail_syncs_of(JOURNAL, false);
         assert_eq!(read_committed(&mut machine.start(), "t", 0), values);
     }
 }

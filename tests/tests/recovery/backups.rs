@@ -116,6 +116,8 @@ async fn a_copy_taken_while_the_broker_writes_has_all_that_was_acknowledged_befo
     copy_checkpoints(&data, &folder.path().join("checkpoints"))?;
     copy(&data, &target)?;
     copy(&folder.path().join("checkpoints"), &target)?;
+    // The journal's entries may be older or newer than the copied segments.
+    std::fs::remove_file(target.join("pillion.journal"))?;
     writer.wait_until(before + 5 * BATCH).await?;
     let after = writer.end().await?;
     check(&target, before, after).await
