@@ -9,6 +9,7 @@ use bytes::Bytes;
 use pillion_wire::records::{BatchHeader, EndTransactionMarker, control_batch};
 
 use super::appending::Hurry;
+use super::waiters::Ready;
 use super::{AppendError, Partition, State};
 use crate::clock::now_ms;
 use crate::storage::log::{Appended, ProducerSnapshotEntry};
@@ -95,17 +96,19 @@ impl Partition {
         }
     }
 
-    /// Shows readers of committed records what the commit marker at this offset ends, without waiting for the marker's
-    /// sync. Only for a decision that is durable elsewhere, by which a start would write the marker again.
-    pub(crate) fn show_committed(&self, marker_offset: i64) {
-        let mut state = self.state.lock();
-        let (stable, high_watermark) = (state.last_stable_offset(), state.high_watermark.offset);
-        state.log.producers_mut().settle_commit(marker_offset);
-        if state.last_stable_offset() > stable {
-            let ready = state.waiters.up_to(high_watermark);
-            drop(state);
-            ready.run();
-        }
+    /// Shows readers of committed records what the commit markers at these offsets end, without waiting for the markers'
+    /// sync. Only for a decision that is durable elsewhere, by which a start would write the markers again.
+    ///
+    /// Readers are woken after all partitions have changed, so that one fetch returns the whole transaction.
+    pub(crate) fn show_committed(markers: &[(Arc<Self>, i64)]) {
+        let settle = |(partition, marker_offset): &(Arc<Self>, i64)| {
+            let mut state = partition.state.lock();
+            let (stable, high_watermark) = (state.last_stable_offset(), state.high_watermark.offset);
+            state.log.producers_mut().settle_commit(*marker_offset);
+            (state.last_stable_offset() > stable).then(|| state.waiters.up_to(high_watermark))
+        };
+        let ready: Vec<Ready> = markers.iter().filter_map(settle).collect();
+        ready.into_iter().for_each(Ready::run);
     }
 
     /// The producers remembered here, by id: for administrators.

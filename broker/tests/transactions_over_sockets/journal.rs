@@ -1,10 +1,11 @@
 //! The journal that lets several partitions share one sync: what it saves, and that it loses nothing.
 
 use pillion_wire::ErrorCode;
+use pillion_wire::messages::FetchRequest;
 
 use super::machine::{JOURNAL, Machine, batch_now, first_error, produce_all, transactional};
 use super::producer::{ID, end, find_coordinator, init, read_committed};
-use super::support::{Client, create_topic, delete_topic, eventually, produce};
+use super::support::{Client, Fetched, create_topic, delete_topic, eventually, fetch_request, produce};
 
 const SEGMENT: &str = "/data/t-0/00000000000000000000.log";
 
@@ -49,6 +50,27 @@ fn a_commit_to_24_partitions_needs_no_more_syncs_than_one_to_a_single_partition(
         assert_eq!(first_error(&client.call(&request, 12)), 0);
         producer = end(&mut client, producer, true, 5);
         (3..=5).contains(&(machine.snapshot().syncs.count() - before))
+    });
+}
+
+#[test]
+fn a_waiting_fetch_returns_all_partitions_of_a_commit_at_once() {
+    let machine = Machine::new(&[]);
+    let (mut client, mut consumer) = (machine.client(), machine.client());
+    find_coordinator(&mut client);
+    create_topic(&mut client, "t", 3, &[]);
+    let (mut producer, mut offset) = (init(&mut client, ID, 5), 0);
+    // A fetch that arrives in the middle of the commit may see only a part of it.
+    eventually("one response with three partitions", || {
+        let mut fetch = FetchRequest { isolation_level: 1, max_wait_ms: 20_000, ..fetch_request("t", 0, offset) };
+        fetch.topics[0].partitions =
+            (0..3).flat_map(|index| fetch_request("t", index, offset).topics.remove(0).partitions).collect();
+        consumer.send(&fetch, 12);
+        let request = produce_all((0..3).map(|index| ("t", index, batch_now("x", transactional(producer, 0)))));
+        assert_eq!(first_error(&client.call(&request, 12)), 0);
+        (producer, offset) = (end(&mut client, producer, true, 5), offset + 2);
+        let response = consumer.receive::<FetchRequest>(12);
+        response.responses[0].partitions.iter().filter(|partition| !partition.bytes().is_empty()).count() == 3
     });
 }
 

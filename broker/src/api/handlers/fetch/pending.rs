@@ -120,6 +120,10 @@ impl HighWatermarkWatcher for Watch {
             if search.may_grow(self.place) {
                 search.look(self.place, ReadFrom::Memory);
             }
+            if search.is_enough(bytes_min) {
+                // One sync or commit moves several partitions, and each one left out would cost another fetch.
+                search.refresh();
+            }
             search.is_enough(bytes_min)
         });
     }

@@ -61,7 +61,7 @@ impl MarkerWriter {
         if partitions.is_empty() {
             return writing.tell(Vec::new());
         }
-        let _one_sync = SyncGroup::open();
+        let (_one_sync, mut committed) = (SyncGroup::open(), Vec::new());
         for partition in partitions {
             let written = self.append(&partition, producer, commit, is_epoch_bumped);
             let (writing, of) = (Arc::clone(&writing), Arc::clone(&partition));
@@ -69,7 +69,7 @@ impl MarkerWriter {
             match written {
                 Ok(next_offset) => {
                     if commit {
-                        partition.show_committed(next_offset - 1);
+                        committed.push((Arc::clone(&partition), next_offset - 1));
                     }
                     self.when_durable(&partition, next_offset, (producer.id, commit), done);
                 }
@@ -81,6 +81,7 @@ impl MarkerWriter {
                 Err(error) => done(Err(error)),
             }
         }
+        Partition::show_committed(&committed);
     }
 
     /// Aborts a transaction that no shard knows. The marker has the next epoch: its producer must not go on in it.
