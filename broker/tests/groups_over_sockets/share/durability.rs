@@ -48,9 +48,9 @@ fn check_acknowledgement_sync(settings: &[(&str, &str)], synced: &str) {
     let request = consumer.acknowledge_request(&[(0, 0, &[ACCEPT])]);
     consumer.client.send(&request, 2);
     eventually("the sync", || held.waiting() > 0);
-    consumer.client.stream().set_nonblocking(true).unwrap();
+    consumer.client.stream().set_nonblocking(true).expect("sets the mode");
     assert!(consumer.client.stream().peek(&mut [0]).is_err(), "the response came before the sync");
-    consumer.client.stream().set_nonblocking(false).unwrap();
+    consumer.client.stream().set_nonblocking(false).expect("sets the mode");
     held.release();
     let response = consumer.client.receive::<ShareAcknowledgeRequest>(2);
     assert_eq!(response.responses[0].partitions[0].error_code, 0);
