@@ -38,7 +38,6 @@ pub(crate) struct Round {
     facts: Vec<SegmentFacts>,
     cleanable: Cleanable,
     last_records: HashMap<i64, LastRecord>,
-    log_start_offset: i64,
     now_ms: i64,
     tombstones_held_from: Option<i64>,
     pool: DecompressionPool,
@@ -75,7 +74,6 @@ impl Log {
             facts: self.segment_facts()[..count].to_vec(),
             cleanable,
             last_records: producers.collect(),
-            log_start_offset: self.log_start_offset(),
             now_ms,
             tombstones_held_from: self.compaction.tombstones_held_from(self.log_start_offset()),
             pool: DecompressionPool::default(),
@@ -252,7 +250,8 @@ impl RoundContext for Context<'_> {
         let segments = self.round.segments[from..].iter().filter(|segment| segment.aborted > 0);
         let segments = segments.chain(&self.round.aborted_behind).cloned().collect();
         let view = LogView::of(self.round.files.clone(), segments, 0);
-        view.aborted(start.max(self.round.log_start_offset), end).map_err(|error| {
+        // Also below the log start: those records return if its checkpoint is lost, and must not return as committed.
+        view.aborted(start, end).map_err(|error| {
             let source = io::Error::other(error);
             self.round.unreadable(source)
         })

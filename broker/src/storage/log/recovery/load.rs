@@ -316,7 +316,7 @@ impl<'a> SegmentLoader<'a> {
         let length = file.length()?;
         let indexed_to = trust.indexed_to(start);
         segment.grown = length;
-        let (mut least, mut has_gap) = (base, false);
+        let (mut least, mut last_gap) = (base, None);
         let mut scanner = BatchScanner::new(file, start, length);
         loop {
             let at = scanner.position();
@@ -338,14 +338,14 @@ impl<'a> SegmentLoader<'a> {
                 segment.offsets.flush(self.files, base)?;
             }
             self.epochs.note(header.leader_epoch, header.base_offset);
-            has_gap = header.base_offset > least && (at > start || start == 0);
+            last_gap = (header.base_offset > least && (at > start || start == 0)).then_some(least);
             least = header.next_offset();
             self.next_offset = least;
         }
         let cut = length - segment.size;
         if cut > 0 {
             // Behind damage in what was durable there is more of that: nothing but zeroes is cut there.
-            let is_durable = trust.everything || self.next_offset - i64::from(has_gap) < trust.below;
+            let is_durable = trust.everything || last_gap.unwrap_or(self.next_offset) < trust.below;
             let is_zero = is_zero(&segment.file(self.files)?, segment.size, length)?;
             if is_durable && !is_zero {
                 return Err(damaged(base, segment.size));

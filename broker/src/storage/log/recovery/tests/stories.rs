@@ -271,3 +271,32 @@ fn a_damaged_base_offset_that_reaches_into_the_next_segment_does_not_cut_the_log
     assert!(try_open(&disk, config(), Opening { recovery_point: 3, ..OPENING }).is_err());
     assert_eq!(quarantined(&disk), [0; 0]);
 }
+
+#[test]
+fn a_damaged_base_offset_that_moves_a_batch_across_the_recovery_point_does_not_cut_the_log() {
+    let disk = SimulatedDisk::new();
+    let mut log = open(&disk, OPENING);
+    append(&mut log, &[(0, "a"), (0, "b"), (0, "c")], None);
+    plain(&mut log, 0);
+    log.sync().expect("syncs");
+    // The first batch moves from offsets 0 to 2 to offsets 2 to 4.
+    disk.flip_bit(path("00000000000000000000.log"), 7, 1).expect("flips");
+    assert!(try_open(&disk, config(), Opening { recovery_point: 3, ..OPENING }).is_err());
+    assert_eq!(quarantined(&disk), [0; 0]);
+}
+
+#[test]
+fn compaction_removes_aborted_records_below_the_log_start_too() {
+    let disk = SimulatedDisk::new();
+    let mut log = try_open(&disk, compacting(), OPENING).expect("opens");
+    transactional(&mut log, 2, "a");
+    abort(&mut log, 2);
+    (0..2).for_each(|_| _ = plain(&mut log, 0));
+    log.roll(0).expect("rolls");
+    check_in(&mut log);
+    log.advance_log_start(2);
+    compact(&mut log).expect("compacts");
+    // The log start's checkpoint is lost.
+    let log = open(&disk, Opening { is_known: false, ..OPENING });
+    assert_eq!(bases(&log, log.end()), [1, 3]);
+}
