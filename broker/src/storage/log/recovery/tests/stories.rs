@@ -290,13 +290,14 @@ fn compaction_removes_aborted_records_below_the_log_start_too() {
     let disk = SimulatedDisk::new();
     let mut log = try_open(&disk, compacting(), OPENING).expect("opens");
     transactional(&mut log, 2, "a");
+    transactional(&mut log, 2, "b");
     abort(&mut log, 2);
     (0..2).for_each(|_| _ = plain(&mut log, 0));
     log.roll(0).expect("rolls");
     check_in(&mut log);
-    log.advance_log_start(2);
+    log.advance_log_start(3);
     compact(&mut log).expect("compacts");
-    // The log start's checkpoint is lost.
+    // The log start's checkpoint is lost. A producer's last batch stays, without its records.
     let log = open(&disk, Opening { is_known: false, ..OPENING });
-    assert_eq!(bases(&log, log.end()), [1, 3]);
+    assert_eq!(bases(&log, log.end()), [1, 2, 4]);
 }
