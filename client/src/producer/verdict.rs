@@ -30,7 +30,9 @@ pub(super) fn judge(code: ErrorCode) -> Verdict {
     match code {
         // A duplicate older than the five batches a broker remembers is answered without its offset.
         ErrorCode::None | ErrorCode::DuplicateSequenceNumber => Verdict::Written,
-        ErrorCode::NotEnoughReplicasAfterAppend
+        // A leader that is replaced while an appended batch waits for its followers returns NOT_LEADER_OR_FOLLOWER.
+        ErrorCode::NotLeaderOrFollower
+        | ErrorCode::NotEnoughReplicasAfterAppend
         | ErrorCode::RequestTimedOut
         | ErrorCode::NetworkException
         | ErrorCode::KafkaStorageError => Verdict::Retry { may_be_written: true },

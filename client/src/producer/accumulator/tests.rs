@@ -155,14 +155,15 @@ fn batch_too_large_is_split_and_a_single_record_too_large_fails_alone() {
 
 #[test]
 fn record_not_delivered_in_time_fails_and_says_whether_it_may_be_written() {
-    for (lost, may_be_written_expected) in [(true, true), (false, false)] {
+    let (deposed, refused) = (ErrorCode::NotLeaderOrFollower, ErrorCode::NotEnoughReplicas);
+    let faults = [(None, true), (Some(Fault::AppendedBut(deposed)), true), (Some(Fault::Refused(refused)), false)];
+    for (fault, may_be_written_expected) in faults {
         let mut model = Model::new(1);
         model.send(0);
         model.dispatch();
-        if lost {
-            model.lose_connection(0);
-        } else {
-            model.answer(Fault::Refused(ErrorCode::NotEnoughReplicas));
+        match fault {
+            Some(fault) => model.answer(fault),
+            None => model.lose_connection(0),
         }
         model.pass(Duration::from_secs(121));
         model.expire();
