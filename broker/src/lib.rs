@@ -14,6 +14,7 @@ pub mod inspect;
 #[cfg(test)]
 #[path = "../tests/fixtures/kafka.rs"]
 mod kafka_fixture;
+mod membership;
 mod metadata;
 mod metrics;
 mod partition;
@@ -28,6 +29,7 @@ pub use config::{
     BrokerConfig, BrokerSpanMode, ConfigError, Durability, ListenerConfig, MemoryBudget, MemoryPool, SecurityProtocol,
     SettingDescription,
 };
+pub use membership::{Arbiter, ArbiterError, ArbiterFuture, ArbiterReading, ArbiterRow, ArbiterServer, SwapOutcome};
 pub use metadata::catalogue::CatalogueError;
 pub use metrics::{
     ApiSnapshot, AuthenticationSnapshot, BrokerSnapshot, DiskSnapshot, GroupSnapshot, GroupTopicSnapshot,

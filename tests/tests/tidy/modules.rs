@@ -23,6 +23,7 @@ const ORDERS: &[Order] = &[
             "security",
             "metadata",
             "partition",
+            "membership",
             "storage",
             "config",
             "metrics",

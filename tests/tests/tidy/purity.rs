@@ -26,7 +26,7 @@ struct Pure {
     but: Option<&'static str>,
 }
 
-const PURE: [Pure; 10] = [
+const PURE: [Pure; 11] = [
     Pure { folder: "wire/src/", also: &[], but: None },
     Pure { folder: "wire/derive/src/", also: &[], but: None },
     Pure { folder: "cdc/src/postgres/pgoutput/", also: &[], but: None },
@@ -53,6 +53,7 @@ const PURE: [Pure; 10] = [
     },
     // The share partitions' state machine, likewise.
     Pure { folder: "broker/src/coordinator/share/", also: &[], but: Some("broker/src/coordinator/share/coordinator") },
+    Pure { folder: "broker/src/membership/", also: &[], but: None },
     // The example's saga: what it decides, its service carries out.
     Pure { folder: "examples/saga/src/order/saga", also: &[], but: None },
 ];
