@@ -2,6 +2,7 @@
 
 pub(crate) mod authentication;
 pub(crate) mod authorization;
+pub(crate) mod cluster;
 pub(crate) mod consumer_groups;
 mod dynamic;
 pub(crate) mod group;
@@ -156,6 +157,8 @@ pub struct BrokerConfig {
     pub(crate) consumer_groups: consumer_groups::ConsumerGroupSettings,
     /// The settings of share groups (KIP-932).
     pub(crate) share_groups: share_groups::ShareGroupSettings,
+    /// The settings of a replica set.
+    pub(crate) cluster: cluster::ClusterSettings,
     /// The keys somebody gave a value to, be it the default.
     pub(crate) given: BTreeSet<&'static str>,
 }
@@ -206,6 +209,7 @@ impl BrokerConfig {
             authorization: Default::default(),
             consumer_groups: Default::default(),
             share_groups: Default::default(),
+            cluster: Default::default(),
             given: BTreeSet::new(),
         }
     }
@@ -301,7 +305,7 @@ pub enum ConfigError {
 /// Every row: the broker's own, then what concerns logs and topics.
 pub(crate) fn table() -> impl Iterator<Item = &'static Setting> {
     let groups = consumer_groups::SETTINGS.iter().chain(share_groups::SETTINGS);
-    SETTINGS.iter().chain(LOG_SETTINGS).chain(groups).chain(authorization::SETTINGS)
+    SETTINGS.iter().chain(LOG_SETTINGS).chain(groups).chain(authorization::SETTINGS).chain(cluster::SETTINGS)
 }
 
 /// The row of a key, be it one that is only kept.

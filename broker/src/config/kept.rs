@@ -34,11 +34,11 @@ pub(super) const KEPT: &[Setting] = &[
     kept!(Int "background.threads" = "10", THREADS, "a number of at least 1", "no effect: threads are started on demand"),
     kept!(
         Long "follower.replication.throttled.rate" = "", BYTES, "a number of at least 0",
-        "no effect: replication is not supported"
+        "no effect: replication is not throttled"
     ),
     kept!(
         Long "leader.replication.throttled.rate" = "", BYTES, "a number of at least 0",
-        "no effect: replication is not supported"
+        "no effect: replication is not throttled"
     ),
     kept!(
         Double "log.cleaner.io.buffer.load.factor" = "0.9", |share: &f64| (0.0..=1.0).contains(share),
@@ -51,7 +51,7 @@ pub(super) const KEPT: &[Setting] = &[
     kept!(Int "log.cleaner.threads" = "1", |number: &i32| *number >= 0, "a number of at least 0", "no effect: compaction uses one thread"),
     kept!(Int "num.io.threads" = "8", THREADS, "a number of at least 1", "no effect: threads are started on demand"),
     kept!(Int "num.network.threads" = "3", THREADS, "a number of at least 1", "no effect: threads are started on demand"),
-    kept!(Int "num.replica.fetchers" = "1", THREADS, "a number of at least 1", "no effect: replication is not supported"),
+    kept!(Int "num.replica.fetchers" = "1", THREADS, "a number of at least 1", "no effect: a follower fetches all logs over one connection"),
     kept!(
         Long "replica.alter.log.dirs.io.max.bytes.per.second" = "", BYTES, "a number of at least 0",
         "no effect: there is only one log directory"

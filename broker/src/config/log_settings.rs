@@ -76,6 +76,10 @@ impl LogSettings {
         topics.flush_ms = self.flush_interval_ms.unwrap_or(topics.flush_ms);
         topics
     }
+
+    pub(super) fn set_min_insync_replicas(&mut self, replicas: i32) {
+        self.topics.min_insync_replicas = replicas;
+    }
 }
 
 impl BrokerConfig {

@@ -12,6 +12,7 @@ pub(crate) mod jaas;
 pub(crate) mod key_set;
 mod listener;
 pub(crate) mod oauth;
+mod peer;
 pub(crate) mod plain;
 pub(crate) mod principal_mapping;
 pub(crate) mod scram;
@@ -31,6 +32,7 @@ pub use error::SecurityConfigError;
 pub use internal::InternalAccess;
 pub(crate) use internal::InternalToken;
 pub(crate) use listener::{ListenerSecurity, SaslSettings, TlsSettings};
+pub(crate) use peer::PeerTls;
 
 /// The interval at which key stores and key sets are checked for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);

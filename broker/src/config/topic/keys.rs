@@ -257,7 +257,7 @@ pub(crate) const TOPIC_CONFIG_KEYS: &[TopicConfigKey] = &[
     ),
     number!(
         Int "min.insync.replicas", min_insync_replicas: i32, 1.., ["min.insync.replicas"],
-        "the number of replicas that must acknowledge a write; this broker is the only replica"
+        "the number of in-sync replicas that a write with acks=all needs in a replica set, where it defaults to cluster.size minus 1; no effect on a single node"
     ),
     value!(
         Boolean "preallocate", preallocate, text::boolean, |wanted: bool| wanted.to_string(), "true or false",
@@ -313,7 +313,7 @@ pub(crate) const TOPIC_CONFIG_KEYS: &[TopicConfigKey] = &[
     value!(
         Boolean "unclean.leader.election.enable", unclean_leader_election, text::boolean,
         |wanted: bool| wanted.to_string(), "true or false", ["unclean.leader.election.enable"],
-        "whether an out-of-sync replica may become the leader; this broker is the only replica"
+        "whether an out-of-sync member of a replica set may become the leader, which loses records; only the broker's setting has an effect"
     ),
 ];
 

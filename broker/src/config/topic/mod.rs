@@ -204,6 +204,8 @@ accessors! {
     min_cleanable_dirty_ratio: f64;
     /// `min.compaction.lag.ms`: how long a record stays uncompacted at least.
     min_compaction_lag_ms: i64;
+    /// `min.insync.replicas`: in-sync replicas below which `acks=all` is refused in a replica set.
+    min_insync_replicas: i32;
     /// `retention.bytes`: bytes a partition keeps; below 0 for all.
     retention_bytes: i64;
     /// `retention.ms`: time a partition keeps records; −1 for ever.

@@ -34,7 +34,7 @@ pub(crate) struct TopicValues {
     pub(super) max_compaction_lag_ms: i64,
     pub(super) min_cleanable_dirty_ratio: f64,
     pub(super) min_compaction_lag_ms: i64,
-    pub(super) min_insync_replicas: i32,
+    pub(crate) min_insync_replicas: i32,
     pub(super) preallocate: bool,
     pub(super) retention_bytes: i64,
     /// Milliseconds, −1 for ever; the broker says it in milliseconds, minutes or hours.
@@ -48,7 +48,7 @@ pub(crate) struct TopicValues {
     pub(super) timestamp_after_ms_max: i64,
     pub(super) timestamp_before_ms_max: i64,
     pub(super) timestamp_type: TimestampType,
-    pub(super) unclean_leader_election: bool,
+    pub(crate) unclean_leader_election: bool,
     /// The volume that the logs are on. It is not a setting, but some defaults depend on it.
     pub(crate) volume: Volume,
     pub(super) zstd_level: i32,

@@ -125,7 +125,7 @@ impl ListenerSecurity {
 }
 
 impl TlsSettings {
-    fn load(
+    pub(super) fn load(
         settings: &ScopedSettings<'_>,
         key_store: KeyStore,
         client_auth: ClientAuth,
@@ -143,8 +143,7 @@ impl TlsSettings {
         let mut server = ServerSettings::new(key_store);
         server.client_auth = client_auth;
         server.protocols = Protocols::parse(text("ssl.enabled.protocols"), text("ssl.cipher.suites"))?;
-        server.trust_store = source(settings, "ssl.truststore.location", "ssl.truststore.certificates")?
-            .map(|source| TrustStore::new(source).with_password(settings.get("ssl.truststore.password")));
+        server.trust_store = trust_store(settings)?;
         Ok(Self { server: ReloadingServerConfig::load(server)?, client_auth, mapping })
     }
 
@@ -184,7 +183,12 @@ fn source(settings: &ScopedSettings<'_>, file: &str, text: &str) -> Result<Optio
     }
 }
 
-fn key_store(settings: &ScopedSettings<'_>) -> Result<Option<KeyStore>, SecurityConfigError> {
+pub(super) fn trust_store(settings: &ScopedSettings<'_>) -> Result<Option<TrustStore>, SecurityConfigError> {
+    let source = source(settings, "ssl.truststore.location", "ssl.truststore.certificates")?;
+    Ok(source.map(|source| TrustStore::new(source).with_password(settings.get("ssl.truststore.password"))))
+}
+
+pub(super) fn key_store(settings: &ScopedSettings<'_>) -> Result<Option<KeyStore>, SecurityConfigError> {
     let Some(chain) = source(settings, "ssl.keystore.location", "ssl.keystore.certificate.chain")? else {
         return Ok(None);
     };
