@@ -37,11 +37,12 @@ pub use metrics::{
 };
 pub use security::authentication::{InternalAccess, SecurityConfigError};
 pub use server::descriptors::reserve_descriptors;
+pub use server::error::{StartError, StopError};
 pub use server::kafka_directory::{AdoptionError, MetadataRecordError};
 pub use server::leftovers::LeftoversError;
 pub use server::observer::enforcement::EnforcementSnapshot;
 pub use server::observer::{BrokerObserver, ShareSnapshot, Unready};
-pub use server::start::{Broker, RunningBroker, StartError, StopError};
+pub use server::start::{Broker, RunningBroker};
 pub use storage::data_directory::DataDirectoryError;
 pub use storage::disk::{Disk, DiskFile, Entry, HeldSyncs, MappedFile, RealDisk, SimulatedDisk, Space};
 pub use storage::log::LogError;

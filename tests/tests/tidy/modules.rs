@@ -34,7 +34,20 @@ const ORDERS: &[Order] = &[
     },
     Order {
         folder: "broker/src/server/",
-        modules: &["start", "observer", "maintenance", "opening", "kafka_directory", "leftovers", "descriptors"],
+        modules: &[
+            "start",
+            "member",
+            "serving",
+            "storage",
+            "listeners",
+            "observer",
+            "maintenance",
+            "opening",
+            "error",
+            "kafka_directory",
+            "leftovers",
+            "descriptors",
+        ],
     },
     Order {
         folder: "broker/src/api/",

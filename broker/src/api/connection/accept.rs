@@ -27,6 +27,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 const INTERNAL_CONNECTIONS_MAX: usize = 256;
 
 /// A bound listener with its security settings.
+#[derive(Clone)]
 pub(crate) struct SecuredListener {
     pub(crate) bound: BoundListener,
     pub(crate) security: Arc<ListenerSecurity>,
@@ -72,7 +73,7 @@ struct Accept {
 }
 
 impl Accept {
-    async fn run(self, socket: TcpListener) {
+    async fn run(self, socket: Arc<TcpListener>) {
         loop {
             let accepted = tokio::select! {
                 accepted = socket.accept() => accepted,

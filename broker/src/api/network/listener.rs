@@ -22,10 +22,11 @@ pub(crate) struct Listener {
     pub(crate) bound: SocketAddr,
 }
 
-/// A bound listener, not serving yet.
+/// A bound listener. Its sockets stay bound until the last clone is dropped.
+#[derive(Clone)]
 pub(crate) struct BoundListener {
     pub(crate) listener: Arc<Listener>,
-    pub(crate) sockets: Vec<TcpListener>,
+    pub(crate) sockets: Vec<Arc<TcpListener>>,
 }
 
 impl BoundListener {
@@ -58,7 +59,7 @@ impl BoundListener {
         let bound = first.local_addr()?;
         let (advertised_host, advertised_port) = advertised(config, bound);
         let listener = Listener { name: config.name.clone(), advertised_host, advertised_port, bound };
-        Ok(Self { listener: Arc::new(listener), sockets })
+        Ok(Self { listener: Arc::new(listener), sockets: sockets.into_iter().map(Arc::new).collect() })
     }
 }
 

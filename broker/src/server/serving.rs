@@ -1,0 +1,68 @@
+//! The tasks and threads that work on one `BrokerState`.
+
+use std::sync::Arc;
+
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::task::TaskTracker;
+
+use super::listeners::Listeners;
+use super::maintenance::Maintenance;
+use crate::api::connection;
+use crate::api::dispatch::RequestResources;
+use crate::coordinator::groups::coordinator::OFFSETS_TOPIC;
+use crate::coordinator::transactions::coordinator::TRANSACTIONS_TOPIC;
+use crate::state::BrokerState;
+
+/// Dropping it ends the tasks without waiting for them.
+pub(super) struct Serving {
+    pub(super) state: Arc<BrokerState>,
+    pub(super) resources: Arc<RequestResources>,
+    tasks: TaskTracker,
+    stop: CancellationToken,
+    _stop_on_drop: DropGuard,
+    maintenance: Option<Maintenance>,
+}
+
+impl Serving {
+    /// Starts nothing yet.
+    pub(super) fn new(state: BrokerState) -> Self {
+        let (resources, stop) = (Arc::new(RequestResources::new(&state)), CancellationToken::new());
+        let (state, _stop_on_drop) = (Arc::new(state), stop.clone().drop_guard());
+        Self { state, resources, tasks: TaskTracker::new(), stop, _stop_on_drop, maintenance: None }
+    }
+
+    pub(super) fn start_coordinators(&self) {
+        let Self { state, tasks, stop, .. } = self;
+        state.groups.start(state.topics.by_name(OFFSETS_TOPIC), tasks, stop.clone());
+        state.transactions.start(state.topics.by_name(TRANSACTIONS_TOPIC), tasks, stop.clone());
+        state.shares.start(tasks, stop.clone());
+        tasks.spawn(Arc::clone(state).run_share_upkeep(stop.clone()));
+    }
+
+    pub(super) fn start_maintenance(&mut self) {
+        self.maintenance.get_or_insert_with(|| Maintenance::start(&self.state));
+    }
+
+    pub(super) fn accept_clients(&self, listeners: &Listeners) {
+        connection::serve(listeners.bound.clone(), &self.state, &self.resources, &self.tasks, &self.stop);
+        if self.state.authentication.needs_polling() {
+            let (state, stop) = (Arc::clone(&self.state), self.stop.clone());
+            self.tasks.spawn(async move { stop.run_until_cancelled(state.authentication.poll()).await });
+        }
+    }
+
+    /// Serves no one new, lets the responses in flight go out, and ends all tasks and threads but the sync threads.
+    pub(super) async fn stop(self) -> Arc<BrokerState> {
+        let Self { state, tasks, stop, maintenance, .. } = self;
+        stop.cancel();
+        // Members that wait for others are told to come again, or the connections would wait with them.
+        state.groups.stop();
+        state.transactions.stop();
+        state.shares.stop();
+        tasks.close();
+        tasks.wait().await;
+        // It fails only while the runtime shuts down.
+        let _ = tokio::task::spawn_blocking(move || maintenance.map(Maintenance::stop)).await;
+        state
+    }
+}

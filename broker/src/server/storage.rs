@@ -1,0 +1,196 @@
+//! A locked data directory, and the opening and closing of its logs.
+//!
+//! Open: replay the catalogue or take over what Kafka left, begin a leader epoch if the last stop was not clean, and
+//! open every log. Close: sync and trim the logs, and leave the clean-stop marker.
+
+use std::sync::Arc;
+
+use super::error::{StartError, StopError};
+use crate::api::dispatch::APIS;
+use crate::clock::now_ms;
+use crate::config::topic::{TopicConfig, TopicConfigError};
+use crate::config::{BrokerConfig, SettingsInForce, Volume};
+use crate::metadata::catalogue::{Catalogue, CatalogueError, TopicRecord};
+use crate::metadata::checkpoints::Checkpoints;
+use crate::metrics::Metrics;
+use crate::partition::sync::{DirtyBytes, SyncScheduler};
+use crate::partition::{
+    ClosingSync, DeferredSyncs, GuardedDisk, Journal, LogMemory, PartitionShared, Reserve, Signal, SpaceGuard,
+};
+use crate::security::authentication::LoadedSecurity;
+use crate::security::authorizer::Authorizer;
+use crate::server::opening::{KnownTopic, open_topics, replay_journal};
+use crate::server::{descriptors, kafka_directory, leftovers};
+use crate::state::BrokerState;
+use crate::storage::data_directory::{DataDirectory, DataDirectoryError};
+use crate::storage::decompression::DecompressionPool;
+use crate::storage::disk::{Disk, OpenFiles, is_out_of_space};
+use crate::storage::journal;
+
+/// Logs to be closed above which the whole file system is synced instead of each file.
+const SYNCED_ONE_BY_ONE_MAX: usize = 64;
+
+/// A data directory, with everything that outlasts the closing of its logs. All methods block.
+pub(super) struct Storage {
+    pub(super) directory: DataDirectory,
+    pub(super) disk: Arc<dyn Disk>,
+    reserve: Arc<Reserve>,
+    maintenance: Arc<Signal>,
+    metrics: Arc<Metrics>,
+}
+
+impl Storage {
+    /// Locks the data directory, and fits `config` to its volume.
+    pub(super) fn lock(disk: Arc<dyn Disk>, config: &mut BrokerConfig) -> Result<Self, StartError> {
+        let (root, maintenance) = (&config.data_directory, Arc::<Signal>::default());
+        let reserve = Arc::new(Reserve::new(disk, root, Arc::clone(&maintenance)));
+        let disk: Arc<dyn Disk> = Arc::new(GuardedDisk(Arc::clone(&reserve)));
+        let directory = DataDirectory::open(Arc::clone(&disk), root, config.node_id)?;
+        config.fit_to_volume(Volume::of_bytes(disk.space(root).map_or(0, |space| space.total)));
+        Ok(Self { directory, disk, reserve, maintenance, metrics: Arc::new(Metrics::new(APIS.len())) })
+    }
+
+    pub(super) fn open(&self, config: BrokerConfig, security: LoadedSecurity) -> Result<BrokerState, StartError> {
+        let open_files = descriptors::raise_limit().min(LogMemory::open_files_max(&config));
+        let (root, clean) = (config.data_directory.clone(), self.directory.was_stopped_cleanly());
+        let failed = |source| StartError::Catalogue { directory: root.clone(), source };
+        let files = Arc::new(OpenFiles::new(Arc::clone(&self.disk), open_files));
+        let catalogue = Catalogue::open(&files, &root, clean).map_err(failed)?;
+        // Kafka ignores a journal, so its entries say nothing about the segments of a directory that is adopted.
+        let is_journal_obsolete = clean || catalogue.is_new();
+        if catalogue.is_new()
+            && let Some(adoption) = kafka_directory::find(&*self.disk, &root, config.node_id, &config.topic_defaults())?
+        {
+            adoption.store(&catalogue).map_err(failed)?;
+        }
+        let space = SpaceGuard::new(root.clone(), config.free_bytes_min).with_reserve(Arc::clone(&self.reserve));
+        let leader_epoch = begin_leader_epoch(&catalogue, clean, &space).map_err(failed)?;
+        let scheduler = SyncScheduler::default();
+        let shared = Arc::new(PartitionShared {
+            journal: Journal::of(&config, &files, &scheduler),
+            files,
+            scheduler,
+            dirty: config.unsynced_bytes_max.map(DirtyBytes::new).unwrap_or_default(),
+            deferred: DeferredSyncs::default(),
+            space,
+            memory: LogMemory::new(&config),
+            decompression: DecompressionPool::new(&config),
+            durability: config.durability,
+            metrics: Arc::clone(&self.metrics),
+            maintenance: Arc::clone(&self.maintenance),
+            leader_epoch,
+        });
+        let topics = catalogue.topics().map_err(failed)?;
+        leftovers::clear(shared.disk(), &root, &topics)?;
+        let stored = |node_id| catalogue.broker_config(node_id).map_err(failed);
+        let settings = SettingsInForce::new(config.clone(), stored(None)?, stored(Some(config.node_id))?);
+        let known = known_topics(topics, settings.config())?;
+        replay_journal(shared.disk(), &root, is_journal_obsolete, &known)?;
+        let unreadable = |source| StartError::DataDirectory(DataDirectoryError::Io { path: root.clone(), source });
+        let checkpoints = Checkpoints::read(shared.disk(), &root, clean, now_ms()).map_err(unreadable)?;
+        let opened = open_topics(known, &root, &checkpoints, &shared, settings.config().log.recovery_threads);
+        let is_first_start = opened.is_empty() && catalogue.is_new();
+        if !clean && !is_first_start {
+            // What recovery found may be in the page cache only: nobody is shown what the next crash would take back.
+            shared.disk().sync_all(&root).map_err(unreadable)?;
+        }
+        let identity = (self.directory.cluster_id().to_owned(), self.directory.directory_id());
+        let mut state = BrokerState::new(config, settings, identity, catalogue, shared);
+        state.group_configs.load(&state.catalogue, &state.config).map_err(failed)?;
+        state.quotas.load(&state.catalogue).map_err(failed)?;
+        Authorizer::load(state.authorizer.as_deref(), &state.catalogue).map_err(failed)?;
+        state.topics.add(opened);
+        if !clean {
+            write_first_checkpoints(&state)?;
+        }
+        // From here on only a clean stop leaves the marker again.
+        self.directory.begin()?;
+        state.authentication.open(security, &state.catalogue).map_err(failed)?;
+        prepare_volume(&state);
+        Ok(state)
+    }
+
+    pub(super) fn close(&self, state: &BrokerState) -> Result<(), StopError> {
+        state.partitions.scheduler.stop();
+        let mut clean = state.complete_start().is_ok();
+        let topics = state.topics.snapshot().sorted();
+        let mut unsaved = Vec::new();
+        for partition in topics.iter().flat_map(|topic| &topic.partitions) {
+            match partition.is_unsaved() {
+                Some(true) => unsaved.push(partition),
+                Some(false) => {}
+                None => clean = false,
+            }
+        }
+        let sync = if unsaved.len() > SYNCED_ONE_BY_ONE_MAX { ClosingSync::Whole } else { ClosingSync::OneByOne };
+        for partition in &unsaved {
+            partition.close(sync).map_err(CatalogueError::from)?;
+        }
+        if sync == ClosingSync::Whole {
+            let root = state.data_directory();
+            if let Err(source) = state.partitions.disk().sync_all(root) {
+                unsaved.iter().for_each(|partition| partition.note_sync_failure());
+                return Err(DataDirectoryError::Io { path: root.to_owned(), source }.into());
+            }
+        }
+        // Also without a journal: a crash during an earlier removal may have left format 2.
+        if !state.partitions.journal.as_deref().is_some_and(Journal::is_needed) {
+            let removed = journal::remove(state.partitions.disk(), state.data_directory());
+            removed.map_err(|source| DataDirectoryError::Io { path: state.data_directory().to_owned(), source })?;
+        }
+        state.catalogue.close()?;
+        state.write_checkpoints().map_err(|error| StopError::Checkpoints(error.into()))?;
+        if clean {
+            self.directory.mark_clean()?;
+        }
+        Ok(())
+    }
+}
+
+/// The epoch to lead in. If the disk has no room to store a new one, appends wait until [`BrokerState::complete_start`] has stored it.
+fn begin_leader_epoch(catalogue: &Catalogue, clean: bool, space: &SpaceGuard) -> Result<i32, CatalogueError> {
+    match catalogue.begin_leader_epoch(clean) {
+        Err(CatalogueError::Log(error)) if is_out_of_space(&error) => {
+            space.set_start_pending(true);
+            Ok(catalogue.begin_leader_epoch(true)? + 1)
+        }
+        begun => begun,
+    }
+}
+
+/// Writes the checkpoints after a recovery. If the disk has no room, appends wait until [`BrokerState::complete_start`] has written them.
+fn write_first_checkpoints(state: &BrokerState) -> Result<(), StartError> {
+    match state.write_checkpoints() {
+        Ok(()) => {}
+        Err(error) if is_out_of_space(&error) => state.partitions.space.set_start_pending(true),
+        Err(error) => {
+            return Err(StartError::Checkpoints { directory: state.data_directory().to_owned(), source: error.into() });
+        }
+    }
+    Ok(())
+}
+
+/// Fills the reserve, and logs the settings that depend on the volume.
+fn prepare_volume(state: &BrokerState) {
+    if let Some(Err(error)) = state.partitions.space.reserve().map(Reserve::refill) {
+        tracing::warn!(%error, "cannot reserve space for a full disk");
+    }
+    let defaults = state.topic_defaults();
+    tracing::info!(
+        volume_bytes = defaults.volume.bytes(),
+        free_bytes_min = state.config.free_bytes_min,
+        segment_bytes = defaults.segment_bytes,
+        "disk limits"
+    );
+}
+
+fn known_topics(topics: Vec<(String, TopicRecord)>, config: &BrokerConfig) -> Result<Vec<KnownTopic>, StartError> {
+    let defaults = config.topic_defaults();
+    let known = topics.into_iter().map(|(name, record)| {
+        let configs = record.configs.iter().map(|entry| (&entry.name, &entry.value));
+        let config = TopicConfig::stored(configs, &defaults)
+            .map_err(|error: TopicConfigError| StartError::Topic { topic: name.clone(), source: error.into() })?;
+        Ok(KnownTopic { name: name.into(), id: record.topic_id, partitions: record.partitions, config })
+    });
+    known.collect()
+}
