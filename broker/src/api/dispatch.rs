@@ -355,3 +355,17 @@ pub(crate) fn dispatch_batch(
         request,
     )
 }
+
+/// Calls the handler of a request that a follower forwarded; `None` if it is not a valid request.
+pub(crate) fn dispatch_forwarded(
+    broker: &Arc<BrokerState>,
+    resources: &Arc<RequestResources>,
+    session: Session,
+    (header, body): (RequestHeader, Bytes),
+    responder: Responder,
+) -> Option<Flow> {
+    let api = APIS.iter().find(|api| api.key == header.api_key && api.served.contains(&header.api_version))?;
+    let responder = responder.with_throttle(api.throttle(broker, &session, &header, body.len()));
+    let (broker, resources) = (Arc::clone(broker), Arc::clone(resources));
+    (api.handle)(Call { broker, resources, session, responder, header, body, _memory: None }).ok()
+}

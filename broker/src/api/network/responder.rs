@@ -2,10 +2,11 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use pillion_wire::{ApiMessage, Chunk, Codec, EncodeError, Writer, frame};
+use tokio::sync::oneshot;
 
 use super::produce_collector::PartitionSlot;
 use super::response_queue::{Part, ResponseQueue};
@@ -18,7 +19,6 @@ const ARRAY_PART_BYTES: usize = 32 << 10;
 
 /// Answers one request. Dropped without an answer it closes the connection, so that the client does not wait.
 pub(crate) struct Responder {
-    queue: Arc<ResponseQueue>,
     destination: Destination,
     correlation_id: i32,
     version: i16,
@@ -35,42 +35,47 @@ pub(crate) struct Responder {
 /// The place that a response goes to.
 enum Destination {
     /// A slot of the connection's queue.
-    Slot(u64),
+    Slot(Arc<ResponseQueue>, u64),
     /// One partition of the response to a Produce request that is read batch by batch.
-    Partition(PartitionSlot),
+    Partition(Arc<ResponseQueue>, PartitionSlot),
+    /// The member that forwarded the request. It gets the frame, and the time for which to mute its client.
+    Peer(Option<oneshot::Sender<(Bytes, Duration)>>),
+}
+
+impl Destination {
+    fn queue(&self) -> Option<&ResponseQueue> {
+        match self {
+            Self::Slot(queue, _) | Self::Partition(queue, _) => Some(queue),
+            Self::Peer(_) => None,
+        }
+    }
+
+    fn close(&self) {
+        self.queue().into_iter().for_each(ResponseQueue::close);
+    }
 }
 
 impl Responder {
     /// For a request to the API at `api` in the table of APIs, which was read just now.
     pub(crate) fn new(queue: Arc<ResponseQueue>, api: usize, correlation_id: i32, version: i16) -> Self {
-        let (destination, charge) = (Destination::Slot(queue.reserve()), Charge::default());
-        Self {
-            queue,
-            destination,
-            correlation_id,
-            version,
-            answered: false,
-            api,
-            began: Instant::now(),
-            charge,
-            throttle: None,
-        }
+        let slot = queue.reserve();
+        Self::to(Destination::Slot(queue, slot), api, correlation_id, version)
     }
 
     /// For one batch of a Produce request that is read batch by batch.
     pub(crate) fn for_partition(queue: Arc<ResponseQueue>, slot: PartitionSlot, version: i16) -> Self {
-        let (destination, charge) = (Destination::Partition(slot), Charge::default());
-        Self {
-            queue,
-            destination,
-            correlation_id: 0,
-            version,
-            answered: false,
-            api: 0,
-            began: Instant::now(),
-            charge,
-            throttle: None,
-        }
+        Self::to(Destination::Partition(queue, slot), 0, 0, version)
+    }
+
+    /// For a request that another member forwarded. The receiver gets the response frame and its throttle time.
+    pub(crate) fn for_peer(correlation_id: i32, version: i16) -> (Self, oneshot::Receiver<(Bytes, Duration)>) {
+        let (sender, receiver) = oneshot::channel();
+        (Self::to(Destination::Peer(Some(sender)), 0, correlation_id, version), receiver)
+    }
+
+    fn to(destination: Destination, api: usize, correlation_id: i32, version: i16) -> Self {
+        let (began, charge) = (Instant::now(), Charge::default());
+        Self { destination, correlation_id, version, answered: false, api, began, charge, throttle: None }
     }
 
     /// Applies quotas to the response.
@@ -101,7 +106,7 @@ impl Responder {
 
     /// Whether the connection is gone, so that no answer is worth any work.
     pub(crate) fn is_closed(&self) -> bool {
-        self.queue.is_closed()
+        self.destination.queue().is_some_and(ResponseQueue::is_closed)
     }
 
     /// Sends the answer in the request's version.
@@ -128,6 +133,16 @@ impl Responder {
         self.finish(M::API, parts);
     }
 
+    /// Sends the frame with which the leader answered a forwarded request, and applies the leader's throttle time.
+    pub(crate) fn relay(mut self, frame: Bytes, delay: Duration) {
+        self.answered = true;
+        if let Some(queue) = self.destination.queue().filter(|_| !delay.is_zero()) {
+            queue.mute(delay);
+        }
+        self.throttle = None;
+        self.complete(VecDeque::from([Part::Bytes(frame)]));
+    }
+
     /// Ends a request that gets no answer (acks=0).
     pub(crate) fn silent(mut self) {
         self.answered = true;
@@ -137,11 +152,11 @@ impl Responder {
     /// Closes the connection, which is the protocol's answer to what cannot be answered.
     pub(crate) fn close(mut self) {
         self.answered = true;
-        self.queue.close();
+        self.destination.close();
     }
 
     fn send<M: ApiMessage>(mut self, response: &M, version: i16, slices: &[LogSlice]) {
-        if let Destination::Partition(slot) = &self.destination {
+        if let Destination::Partition(_, slot) = &self.destination {
             self.answered = slot.fill(response, version);
             return;
         }
@@ -159,18 +174,30 @@ impl Responder {
             Ok(parts) => self.complete(parts),
             Err(error) => {
                 tracing::error!(api, version = self.version, %error, "cannot encode a response; closing the connection");
-                self.queue.close();
+                self.destination.close();
             }
         }
     }
 
-    fn complete(&self, mut parts: VecDeque<Part>) {
-        if let Destination::Slot(slot) = self.destination {
-            if let Some(delay) = self.throttle.as_ref().and_then(|throttle| throttle.apply(&mut parts)) {
-                self.queue.mute(delay);
+    fn complete(&mut self, mut parts: VecDeque<Part>) {
+        let delay = self.throttle.as_ref().and_then(|throttle| throttle.apply(&mut parts));
+        match &mut self.destination {
+            Destination::Slot(queue, slot) => {
+                if let Some(delay) = delay {
+                    queue.mute(delay);
+                }
+                queue.metrics().answered(self.api, self.began.elapsed());
+                queue.complete(*slot, parts);
             }
-            self.queue.metrics().answered(self.api, self.began.elapsed());
-            self.queue.complete(slot, parts);
+            Destination::Partition(..) => {}
+            Destination::Peer(sender) => {
+                let bytes = |part| if let Part::Bytes(bytes) = part { Some(bytes) } else { None };
+                let parts: Option<Vec<Bytes>> = parts.into_iter().map(bytes).collect();
+                if let Some((sender, parts)) = sender.take().zip(parts) {
+                    // It fails only if the peer's connection is gone.
+                    let _ = sender.send((parts.concat().into(), delay.unwrap_or_default()));
+                }
+            }
         }
     }
 }
@@ -217,7 +244,7 @@ fn encode_array<T: Codec>(
 impl Drop for Responder {
     fn drop(&mut self) {
         if !self.answered {
-            self.queue.close();
+            self.destination.close();
         }
     }
 }
