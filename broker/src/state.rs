@@ -272,7 +272,12 @@ impl BrokerState {
     pub(crate) fn write_checkpoints(&self) -> Result<(), TopicChangeError> {
         let root = self.data_directory();
         let deletions = self.stale_checkpoints.lock().deletions();
-        let written = self.checkpoint_files.write(self.partitions.disk(), root, &self.topics);
+        let written = self.checkpoint_files.write(
+            self.partitions.disk(),
+            root,
+            &self.topics,
+            self.partitions.replication.is_some(),
+        );
         self.stale_checkpoints.lock().note_write(deletions, written.is_ok());
         written.map_err(|source| TopicChangeError::Io { path: root.to_owned(), source })
     }

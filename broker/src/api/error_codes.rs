@@ -16,6 +16,8 @@ impl From<&AppendError> for ErrorCode {
             AppendError::Marker(MarkerError::StaleEpoch { .. }) => Self::InvalidProducerEpoch,
             AppendError::Marker(MarkerError::CoordinatorFenced { .. }) => Self::TransactionCoordinatorFenced,
             AppendError::TransactionEnded => Self::ConcurrentTransactions,
+            AppendError::NotLeader => Self::NotLeaderOrFollower,
+            AppendError::CommitsBlocked => Self::NotEnoughReplicas,
             AppendError::Deleted => Self::UnknownTopicOrPartition,
             AppendError::Log(_)
             | AppendError::Offline

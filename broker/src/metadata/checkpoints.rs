@@ -20,7 +20,9 @@ use crate::storage::names::RECOVERY_POINTS;
 const CLEANED: &str = "cleaner-offset-checkpoint";
 /// The file of log starts.
 pub(crate) const LOG_STARTS: &str = "log-start-offset-checkpoint";
-/// All of them.
+/// The file of high watermarks, which only a member of a replica set reads and writes.
+pub(crate) const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
+/// Those of a single node.
 #[cfg(test)]
 pub(crate) const CHECKPOINTS: [&str; 3] = [RECOVERY_POINTS, CLEANED, LOG_STARTS];
 /// The largest file that is read: a million partitions.
@@ -35,6 +37,7 @@ pub(crate) struct Checkpoints {
     recovery_points: Option<Offsets>,
     log_starts: Offsets,
     cleaned: Offsets,
+    high_watermarks: Offsets,
     clean: bool,
     now_ms: i64,
 }
@@ -50,16 +53,18 @@ impl Checkpoints {
         let recovery_points = read(disk, &root.join(RECOVERY_POINTS))?.filter(|_| log_starts.is_some());
         let log_starts = log_starts.unwrap_or_default();
         let cleaned = read(disk, &root.join(CLEANED))?.unwrap_or_default();
-        Ok(Self { recovery_points, log_starts, cleaned, clean, now_ms })
+        let high_watermarks = read(disk, &root.join(HIGH_WATERMARKS))?.unwrap_or_default();
+        Ok(Self { recovery_points, log_starts, cleaned, high_watermarks, clean, now_ms })
+    }
+
+    /// The offset below which a replica knew its records to be committed.
+    pub(crate) fn high_watermark(&self, topic: &str, partition: i32) -> i64 {
+        offset_of(&self.high_watermarks, topic, partition).unwrap_or(0)
     }
 
     /// What is known of a partition's log before it is opened.
     pub(crate) fn opening(&self, topic: &str, partition: i32) -> Opening {
-        let of = |offsets: &Offsets| {
-            let partitions = offsets.get(topic)?;
-            let place = partitions.binary_search_by_key(&partition, |(index, _)| *index).ok()?;
-            Some(partitions[place].1)
-        };
+        let of = |offsets: &Offsets| offset_of(offsets, topic, partition);
         Opening {
             clean: self.clean,
             recovery_point: self.recovery_points.as_ref().and_then(of).unwrap_or(0),
@@ -69,6 +74,12 @@ impl Checkpoints {
             now_ms: self.now_ms,
         }
     }
+}
+
+fn offset_of(offsets: &Offsets, topic: &str, partition: i32) -> Option<i64> {
+    let partitions = offsets.get(topic)?;
+    let place = partitions.binary_search_by_key(&partition, |(index, _)| *index).ok()?;
+    Some(partitions[place].1)
 }
 
 /// Writes the files, one writer at a time.
@@ -84,14 +95,19 @@ impl CheckpointFiles {
     ///
     /// # Errors
     /// What the disk says; the old files stay then.
-    pub(crate) fn write(&self, disk: &dyn Disk, root: &Path, topics: &Topics) -> io::Result<()> {
+    pub(crate) fn write(&self, disk: &dyn Disk, root: &Path, topics: &Topics, is_replica: bool) -> io::Result<()> {
         // Held from before the partitions are asked: a later writer must not be overtaken by an earlier one's answers.
         let mut written = self.written.lock();
         let topics = topics.snapshot().sorted();
         let partitions = topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (&*topic.name, one)));
         let checkpoints: Vec<_> = partitions.map(|(topic, one)| (topic, one, one.checkpoint())).collect();
         let offsets = checkpoints.iter().map(|(topic, one, checkpoint)| (*topic, one.index(), *checkpoint));
-        replace(&mut written, disk, root, offsets)?;
+        replace(&mut written, disk, root, contents(offsets))?;
+        if is_replica {
+            let offsets = checkpoints.iter().map(|(topic, one, _)| (*topic, one.index(), one.committed_checkpoint()));
+            let content = offset_checkpoint::encode(Vec::from_iter(offsets.filter(|(_, _, offset)| *offset > 0)));
+            replace(&mut written, disk, root, [(HIGH_WATERMARKS, content)])?;
+        }
         checkpoints.iter().for_each(|(_, one, checkpoint)| one.checkpoint_written(checkpoint));
         Ok(())
     }
@@ -99,18 +115,18 @@ impl CheckpointFiles {
     /// As [`CheckpointFiles::write`], of one partition of nobody's.
     #[cfg(test)]
     pub(crate) fn write_one(&self, disk: &dyn Disk, root: &Path, checkpoint: PartitionCheckpoint) -> io::Result<()> {
-        replace(&mut self.written.lock(), disk, root, std::iter::once(("t", 0, checkpoint)))
+        replace(&mut self.written.lock(), disk, root, contents(std::iter::once(("t", 0, checkpoint))))
     }
 }
 
 /// Replaces the files whose content is not what was `written`.
-fn replace<'a>(
+fn replace(
     written: &mut HashMap<&'static str, u64>,
     disk: &dyn Disk,
     root: &Path,
-    partitions: impl Iterator<Item = (&'a str, i32, PartitionCheckpoint)>,
+    contents: impl IntoIterator<Item = (&'static str, String)>,
 ) -> io::Result<()> {
-    for (name, content) in contents(partitions) {
+    for (name, content) in contents {
         let mut hasher = DefaultHasher::new();
         content.hash(&mut hasher);
         let digest = hasher.finish();

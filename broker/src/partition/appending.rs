@@ -48,7 +48,10 @@ impl Partition {
     /// Queues a sync of what was appended, unless one is queued or nothing was.
     pub(crate) fn sync_soon(self: &Arc<Self>) {
         let mut state = self.state.lock();
-        if state.closed.is_none() && !state.sync_queued && state.log.next_offset() > state.durable_end {
+        if state.log.next_offset() > state.high_watermark.offset {
+            state.announce(true);
+        }
+        if state.closed.is_none() && !state.sync_queued && state.log.next_offset() > state.durable.offset {
             state.sync_queued = true;
             drop(state);
             self.request_sync();
@@ -65,6 +68,11 @@ impl Partition {
     ) -> Result<Appended, AppendError> {
         let is_disk_low = !self.internal && self.shared.space.is_low(self.shared.disk());
         let mut state = self.open_state()?;
+        if let Err(error) = self.check_commits() {
+            drop(state);
+            self.note_refusal(&header);
+            return Err(error);
+        }
         if let Verdict::Duplicate { base_offset, last_offset } = state.log.producers().check(&header)? {
             return Ok(Appended { base_offset, next_offset: last_offset + 1 });
         }
@@ -101,6 +109,7 @@ impl Partition {
         self.shared.dirty.add(size);
         self.shared.space.consume(size);
         self.shared.memory.recharge(&mut state);
+        state.announce(matches!(hurry, Hurry::Now));
         let (ready, wants_sync) = match self.shared.durability {
             Durability::Sync => (Ready::default(), matches!(hurry, Hurry::Now)),
             Durability::Async => {

@@ -46,7 +46,7 @@ impl Partition {
         }
         self.release_journal(&mut state);
         let end = state.log.end();
-        let ready = state.advance(end);
+        let ready = state.synced_to(end);
         drop(state);
         ready.run();
         Ok(())

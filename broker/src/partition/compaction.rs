@@ -21,7 +21,7 @@ impl Partition {
         if state.closed.is_some() {
             return None;
         }
-        state.log.cleanable(state.high_watermark.offset, now_ms)
+        state.log.cleanable(state.cleanable_below(), now_ms)
     }
 
     /// Is told before the checkpoint files are written that [`Partition::compact`] needs.
@@ -41,12 +41,13 @@ impl Partition {
         now_ms: i64,
         stopping: &AtomicBool,
     ) -> Result<bool, CompactionError> {
+        let _upkeep = self.upkeep.read();
         let round = {
             let state = self.state.lock();
             if state.closed.is_some() {
                 return Ok(false);
             }
-            state.log.begin_round(state.high_watermark.offset, now_ms)
+            state.log.begin_round(state.cleanable_below(), now_ms)
         };
         let Some(round) = round else { return Ok(false) };
         if !self.await_journal_reset(JOURNAL_RESET_WAIT) {
@@ -54,8 +55,11 @@ impl Partition {
             return Err(CompactionError::Write { source });
         }
         let round = round.within(&self.shared.decompression);
-        let may_go_on = || !stopping.load(Ordering::Relaxed) && self.state.lock().closed.is_none();
-        let mut swap_in = |group: &CleanedGroup| self.swap_in(group, now_ms);
+        self.raise_cleaned_offset(round.bound()).map_err(|source| CompactionError::Write { source })?;
+        // A follower that has connected meanwhile, or a truncation, ends the round.
+        let is_allowed = || self.compacted().is_ok_and(|state| state.cleanable_below() >= round.bound());
+        let may_go_on = || !stopping.load(Ordering::Relaxed) && is_allowed();
+        let mut swap_in = |group: &CleanedGroup| if is_allowed() { self.swap_in(group, now_ms) } else { Ok(false) };
         let (end, statistics) = round.run(dedupe_buffer_bytes, &may_go_on, &mut swap_in)?;
         let mut state = self.state.lock();
         if let Some(until) = statistics.kept_whole_until {
@@ -77,6 +81,23 @@ impl Partition {
             bytes_after = statistics.bytes_written, records_removed = statistics.records_removed, "compacted"
         );
         Ok(true)
+    }
+
+    /// Records durably that a replica may lack records below `offset`, for the followers that connect later. Blocks.
+    fn raise_cleaned_offset(&self, offset: i64) -> std::io::Result<()> {
+        let mut state = self.state.lock();
+        if state.replica.is_none() || state.closed.is_some() {
+            return Ok(());
+        }
+        let unsaved = state.log.unsaved_cleaned_offset(offset);
+        // A follower's appends write the same file.
+        if state.is_follower() {
+            unsaved.save()?
+        } else {
+            MutexGuard::unlocked(&mut state, || unsaved.save())?
+        }
+        state.log.cleaned_offset_saved(&unsaved);
+        Ok(())
     }
 
     /// Puts a cleaned group in its place; the partition is not held while names are synced. Blocks.

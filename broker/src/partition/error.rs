@@ -36,6 +36,12 @@ pub(crate) enum AppendError {
     /// The memory for idempotent producers is used up by active ones.
     #[error("the broker tracks too many idempotent producers. Reuse producers, or raise memory.budget.bytes")]
     ProducerLimit,
+    /// This member of a replica set does not serve as its leader, or no longer does.
+    #[error("this broker is not the leader")]
+    NotLeader,
+    /// Too many responses wait for a follower.
+    #[error("too many writes are waiting for an in-sync replica. Check the members with `pillion cluster status`")]
+    CommitsBlocked,
 }
 
 impl From<LogError> for AppendError {

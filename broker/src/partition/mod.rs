@@ -2,7 +2,8 @@
 //!
 //! Invariants: log start ≤ last stable ≤ high watermark ≤ log end. The high watermark is what fdatasync has
 //! confirmed (or, with `log.durability=async`, what was written): no consumer reads, and no acks=all answer tells
-//! of, what a power cut can take back. One lock orders everything; it is never held over a sync or a send.
+//! of, what a power cut can take back. In a replica set it also waits for the awaited followers ([`replica`]). One lock
+//! orders everything; on a leader it is never held over a sync or a send.
 
 mod appending;
 mod closing;
@@ -15,6 +16,7 @@ mod measures;
 mod memory;
 mod offline;
 mod reading;
+mod replica;
 mod signal;
 mod space;
 pub(crate) mod sync;
@@ -30,7 +32,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::{Mutex, MutexGuard, RwLock};
 
 pub(crate) use closing::ClosingSync;
 pub(crate) use deferred::DeferredSyncs;
@@ -38,6 +40,11 @@ pub(crate) use error::AppendError;
 pub(crate) use isolation::Isolation;
 pub(crate) use journal::{Journal, SyncGroup};
 pub(crate) use memory::LogMemory;
+#[allow(unused_imports)]
+pub(crate) use replica::{
+    Agreement, FetchPosition, FollowerSession, Followers, LeaderPhase, LogKey, ReplicaError, ReplicaLog,
+    ReplicaPositions, ReplicationHub, WriteCheckpoints,
+};
 pub(crate) use signal::Signal;
 pub(crate) use space::{GuardedDisk, Reserve, SpaceGuard};
 pub(crate) use transactions::MarkerGuard;
@@ -50,6 +57,7 @@ use crate::partition::sync::{DirtyBytes, SyncScheduler};
 use crate::storage::decompression::DecompressionPool;
 use crate::storage::disk::{Disk, OpenFiles};
 use crate::storage::log::{Log, LogPosition, LogUsage};
+use replica::Replica;
 use waiters::{Ready, Turn, Waiters};
 
 /// A write slower than this moves the partition's writes to a blocking thread for [`SLOW_FOR`].
@@ -75,6 +83,8 @@ pub(crate) struct PartitionShared {
     pub(crate) maintenance: Arc<Signal>,
     /// The epoch this start of the broker writes in.
     pub(crate) leader_epoch: i32,
+    /// `None` on a single node.
+    pub(crate) replication: Option<Arc<ReplicationHub>>,
 }
 
 impl PartitionShared {
@@ -84,7 +94,7 @@ impl PartitionShared {
     }
 }
 
-/// A partition this broker leads.
+/// A partition that this broker leads or copies.
 pub(crate) struct Partition {
     topic: Arc<str>,
     index: i32,
@@ -92,6 +102,8 @@ pub(crate) struct Partition {
     internal: bool,
     shared: Arc<PartitionShared>,
     state: Mutex<State>,
+    /// Shared by the work that changes the log's files without holding `state`, and exclusive for a truncation.
+    upkeep: RwLock<()>,
     /// Monotonic nanoseconds since `started` until which writes are taken to be slow.
     slow_until: AtomicI64,
     started: Instant,
@@ -104,8 +116,10 @@ pub(crate) struct Partition {
 struct State {
     log: Log,
     high_watermark: LogPosition,
-    /// What a sync has confirmed: with `log.durability=async` the high watermark may be ahead of it.
-    durable_end: i64,
+    /// What a local sync has confirmed. The high watermark may be ahead of it with `log.durability=async`, and lag it in a
+    /// replica set.
+    durable: LogPosition,
+    replica: Option<Box<Replica>>,
     unsynced_bytes: u64,
     unsynced_records: i64,
     /// When the oldest unsynced record was appended, milliseconds since 1970.
@@ -144,10 +158,12 @@ impl Partition {
     /// A partition over a recovered log, all of which is durable.
     pub(crate) fn new(topic: Arc<str>, index: i32, internal: bool, log: Log, shared: Arc<PartitionShared>) -> Self {
         let high_watermark = log.end();
-        let state = State {
+        let replica = shared.replication.as_ref().map(|hub| Replica::new(hub, (log.topic_id(), index)));
+        let mut state = State {
             log,
             high_watermark,
-            durable_end: high_watermark.offset,
+            durable: high_watermark,
+            replica,
             unsynced_bytes: 0,
             unsynced_records: 0,
             unsynced_since_ms: i64::MAX,
@@ -163,6 +179,7 @@ impl Partition {
             appended_bytes: 0,
             charged: LogUsage::default(),
         };
+        state.set_committed(state.log.log_start_offset());
         let (slow_until, started, fetched_bytes) = (AtomicI64::new(0), Instant::now(), AtomicU64::new(0));
         Self {
             topic,
@@ -170,6 +187,7 @@ impl Partition {
             internal,
             shared,
             state: Mutex::new(state),
+            upkeep: RwLock::new(()),
             slow_until,
             started,
             room: AtomicU64::new(0),
@@ -203,6 +221,9 @@ impl Partition {
         let state = self.state.lock();
         match &state.closed {
             Some(reason) => Err(reason.clone()),
+            None if self.shared.replication.as_ref().is_some_and(|hub| hub.phase() != LeaderPhase::Serving) => {
+                Err(AppendError::NotLeader)
+            }
             None if self.shared.space.start_is_pending() => Err(AppendError::OutOfSpace),
             None => Ok(state),
         }
@@ -226,12 +247,18 @@ impl Partition {
 
     fn await_offset(&self, offset: i64, turn: Turn, completion: Completion) {
         let mut state = self.state.lock();
-        if state.high_watermark.offset >= offset {
+        let hub = self.shared.replication.as_ref();
+        if hub.is_some_and(|hub| !hub.may_commit()) {
+            drop(state);
+            completion(Err(AppendError::NotLeader));
+        } else if state.high_watermark.offset >= offset {
             drop(state);
             completion(Ok(()));
         } else if let Some(reason) = state.closed.clone() {
             drop(state);
             completion(Err(reason));
+        } else if let Some(hub) = hub {
+            state.waiters.await_offset(offset, turn, hub.count_waiter(completion));
         } else {
             state.waiters.await_offset(offset, turn, completion);
         }
@@ -295,7 +322,7 @@ impl State {
 
     /// Notes down that a sync failed, for the next start: the page cache is no evidence of what is on disk.
     fn note_sync_failure(&self) {
-        if let Err(error) = self.log.mark_sync_failed(self.durable_end) {
+        if let Err(error) = self.log.mark_sync_failed(self.durable.offset) {
             tracing::error!(%error, "cannot record the log's last durable offset");
         }
     }
@@ -304,6 +331,9 @@ impl State {
     fn end(&mut self, reason: AppendError, dirty: &DirtyBytes) -> Ready {
         dirty.remove(std::mem::take(&mut self.unsynced_bytes));
         self.closed = Some(reason.clone());
+        if let Some(replica) = &self.replica {
+            replica.closed(&reason);
+        }
         self.waiters.all_failed(reason)
     }
 }

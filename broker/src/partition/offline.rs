@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use super::{AppendError, Partition, PartitionCheckpoint, PartitionShared};
+use parking_lot::MutexGuard;
+
+use super::{AppendError, Partition, PartitionCheckpoint, PartitionShared, State};
 use crate::storage::disk::is_out_of_space;
 use crate::storage::log::{Log, LogError, Opening};
 
@@ -35,8 +37,9 @@ impl Partition {
         let partition = Self::new(topic, index, internal, log, shared);
         {
             let mut state = partition.state.lock();
-            let (reason, retry) =
-                (pillion_trace_context::causes::text(error), is_out_of_space(error).then(|| Box::new(opening)));
+            // A replica is opened again by the next term, which finds out how much of it is committed.
+            let is_retried = is_out_of_space(error) && state.replica.is_none();
+            let (reason, retry) = (pillion_trace_context::causes::text(error), is_retried.then(|| Box::new(opening)));
             state.closed = Some(AppendError::Unreadable(reason.as_str().into()));
             state.unreadable = Some(Unreadable { reason, checkpoint, retry });
         }
@@ -65,7 +68,7 @@ impl Partition {
         let mut state = self.state.lock();
         match opened {
             Ok(log) => {
-                (state.high_watermark, state.durable_end) = (log.end(), log.next_offset());
+                (state.high_watermark, state.durable) = (log.end(), log.end());
                 (state.log, state.closed, state.unreadable) = (log, None, None);
                 self.shared.memory.recharge(&mut state);
                 tracing::info!(topic = %self.topic, partition = self.index, "partition is online again");
@@ -81,9 +84,19 @@ impl Partition {
 
     /// Ends service: what is on disk is not what is known of it any more, and a restart finds out what is.
     pub(super) fn go_offline(&self, reason: &str) {
+        let state = self.state.lock();
+        let checkpoint = state.checkpoint();
+        self.go_offline_with(state, reason, checkpoint);
+    }
+
+    /// As [`Partition::go_offline`]. The checkpoint files keep `checkpoint`.
+    pub(super) fn go_offline_with(
+        &self,
+        mut state: MutexGuard<'_, State>,
+        reason: &str,
+        checkpoint: PartitionCheckpoint,
+    ) {
         tracing::error!(topic = %self.topic, partition = self.index, reason, "partition is offline. Check the disk, then restart the broker");
-        let checkpoint = self.checkpoint();
-        let mut state = self.state.lock();
         if state.closed.is_some() {
             return;
         }

@@ -25,7 +25,7 @@ impl Partition {
 
     /// The offset below which a sync has covered the log, whatever `log.durability` is.
     pub(crate) fn synced_end(&self) -> i64 {
-        self.state.lock().durable_end
+        self.state.lock().durable.offset
     }
 
     /// Bytes of its batches.
@@ -45,28 +45,44 @@ impl Partition {
         from: ReadFrom,
         isolation: Isolation,
     ) -> Result<Option<LogSlice>, LogError> {
+        self.read_below(offset, bytes_max, from, |state| (state.high_watermark, state.unstable_from(isolation)))
+    }
+
+    /// As [`Partition::read`], below the position that `bounds` returns, or below its offset if it returns one.
+    pub(super) fn read_below(
+        &self,
+        offset: i64,
+        bytes_max: usize,
+        from: ReadFrom,
+        bounds: impl Fn(&State) -> (LogPosition, Option<i64>),
+    ) -> Result<Option<LogSlice>, LogError> {
         if from == ReadFrom::Disk {
-            return self.read_waiting(offset, bytes_max, isolation);
+            return self.read_waiting(offset, bytes_max, bounds);
         }
         let state = self.readable()?;
         state.log.segments().check_range(offset)?;
-        let end = match state.unstable_from(isolation) {
-            Some(unstable) => state.log.segments().position_of(unstable, from)?,
-            None => state.high_watermark,
+        let end = match bounds(&state) {
+            (_, Some(unstable)) => state.log.segments().position_of(unstable, from)?,
+            (end, None) => end,
         };
         let located = state.log.segments().locate(offset, end, bytes_max, from)?;
         drop(state);
         located.map(|located| located.check(from)).transpose()
     }
 
-    fn read_waiting(&self, offset: i64, bytes_max: usize, isolation: Isolation) -> Result<Option<LogSlice>, LogError> {
+    fn read_waiting(
+        &self,
+        offset: i64,
+        bytes_max: usize,
+        bounds: impl Fn(&State) -> (LogPosition, Option<i64>),
+    ) -> Result<Option<LogSlice>, LogError> {
         let mut at = offset;
         loop {
             let look = |state: &State| {
-                let unstable = state.unstable_from(isolation);
+                let (end, unstable) = bounds(state);
                 let unstable =
                     unstable.map(|unstable| Ok((unstable, state.log.segments().view(unstable)?))).transpose()?;
-                Ok((state.log.segments().view(at)?, (state.high_watermark, unstable)))
+                Ok((state.log.segments().view(at)?, (end, unstable)))
             };
             let find = |view: &LogView, (end, unstable): &(LogPosition, Option<(i64, LogView)>)| {
                 let end = match unstable {
@@ -177,8 +193,10 @@ impl Partition {
         let largest = self.readable()?.log.segments().max_timestamp();
         // Under load it is always among the records that wait for their sync.
         let (tell, told) = std::sync::mpsc::channel();
-        self.when_durable(self.offsets().log_end_offset, Box::new(move |synced| drop(tell.send(synced))));
-        let _ = told.recv_timeout(SYNC_WAIT_MAX);
+        if self.check_commits().is_ok() {
+            self.when_durable(self.offsets().log_end_offset, Box::new(move |synced| drop(tell.send(synced))));
+            let _ = told.recv_timeout(SYNC_WAIT_MAX);
+        }
         largest.map_or(Ok(None), |timestamp| self.first_at_or_after(timestamp, isolation))
     }
 
@@ -187,6 +205,8 @@ impl Partition {
         match &state.unreadable {
             Some(unreadable) => Err(LogError::Offline(unreadable.reason.clone())),
             None if matches!(state.closed, Some(AppendError::Deleted)) => Err(LogError::Deleted),
+            // A truncation changes the files and indexes that a reader would hold.
+            None if state.is_follower() => Err(LogError::Offline(AppendError::NotLeader.to_string())),
             None => Ok(state),
         }
     }

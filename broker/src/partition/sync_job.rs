@@ -29,10 +29,8 @@ impl SyncJob for Partition {
             Ok(()) => {
                 state.log.synced(&dirty);
                 self.release_journal(&mut state);
-                state.durable_end = end.offset;
                 has_closed_unwritten = state.log.has_closed_unwritten();
-                // An offline partition still syncs for the journal, but may end in an abort that its index lacks.
-                if state.closed.is_none() { state.advance(end) } else { Ready::default() }
+                state.synced_to(end)
             }
             // Its files may be gone already.
             Err(_) if state.closed.is_some() => Ready::default(),

@@ -43,6 +43,7 @@ fn partition_within(
     let log = Log::open(Arc::clone(&files), &directory, Uuid::nil(), Arc::new(config), opening).expect("opens");
     disk.sync_all(&directory).expect("syncs");
     let shared = Arc::new(PartitionShared {
+        replication: None,
         decompression: Default::default(),
         files,
         scheduler: SyncScheduler::default(),

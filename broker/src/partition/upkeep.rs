@@ -4,7 +4,8 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::{AppendError, Partition};
+use super::replica::Rewind;
+use super::{AppendError, Partition, State};
 use crate::partition::sync::SyncJob;
 use crate::storage::log::{Due, Log, LogConfig, LogError};
 
@@ -25,24 +26,39 @@ pub(crate) struct PartitionCheckpoint {
     pub(crate) cleaned_to: Option<i64>,
 }
 
+impl State {
+    pub(super) fn checkpoint(&self) -> PartitionCheckpoint {
+        if let Some(offline) = &self.unreadable {
+            return offline.checkpoint;
+        }
+        let (planned, moved) = (self.planned_start, self.log.moved_start());
+        let start = planned.map_or(moved, |planned| Some(planned.max(self.log.log_start_offset())));
+        let rewind = self.replica.as_ref().and_then(|replica| replica.rewind()).unwrap_or(Rewind::UNLIMITED);
+        PartitionCheckpoint {
+            recovery_point: self.log.recovery_point().min(rewind.end_offset),
+            log_start_offset: start.map(|start| start.min(rewind.log_start_offset)),
+            cleaned_to: self.log.cleaning_checkpoint().map(|cleaned| cleaned.min(rewind.end_offset)),
+        }
+    }
+}
+
 impl Partition {
     /// What the checkpoint files are to say; of a partition that is offline, what they said.
     pub(crate) fn checkpoint(&self) -> PartitionCheckpoint {
-        let state = self.state.lock();
-        if let Some(offline) = &state.unreadable {
-            return offline.checkpoint;
-        }
-        let (planned, moved) = (state.planned_start, state.log.moved_start());
-        PartitionCheckpoint {
-            recovery_point: state.log.recovery_point(),
-            log_start_offset: planned.map_or(moved, |planned| Some(planned.max(state.log.log_start_offset()))),
-            cleaned_to: state.log.cleaning_checkpoint(),
-        }
+        self.state.lock().checkpoint()
     }
 
-    /// Takes note that the checkpoint files say this, durably.
+    /// Takes note that the checkpoint files say this, durably. A follower's log start then moves to its leader's.
     pub(crate) fn checkpoint_written(&self, checkpoint: &PartitionCheckpoint) {
-        self.state.lock().log.recovery_point_written(checkpoint.recovery_point);
+        let mut state = self.state.lock();
+        state.log.recovery_point_written(checkpoint.recovery_point);
+        if let Some(start) = state.planned_start.min(checkpoint.log_start_offset).filter(|_| state.is_follower()) {
+            state.log.advance_log_start(start);
+            state.planned_start.take_if(|planned| *planned == start);
+            if state.log.has_segments_below_start() {
+                self.shared.maintenance.segment_closed();
+            }
+        }
     }
 
     /// Whether a closed segment lies behind the recovery point that is written down.
@@ -56,6 +72,7 @@ impl Partition {
     /// # Errors
     /// [`LogError::Io`].
     pub(crate) fn write_checkpoint(self: &Arc<Self>) -> Result<(), LogError> {
+        let _upkeep = self.upkeep.read();
         let unsaved = {
             let state = self.state.lock();
             let is_due = state.log.bytes_unchecked() >= UNCHECKED_BYTES || state.log.waits_for_epochs();
@@ -95,6 +112,7 @@ impl Partition {
 
     /// Forgets producers that have been silent for `expiration_ms`, and removes files deleted long enough ago.
     pub(crate) fn expire(&self, now_ms: i64, expiration_ms: i64) {
+        let _upkeep = self.upkeep.read();
         let due = {
             let mut state = self.state.lock();
             state.log.producers_mut().expire(now_ms, expiration_ms);
@@ -139,7 +157,10 @@ impl Partition {
             return false;
         }
         let start = state.log.segments().retained_from(state.log.config(), state.high_watermark.offset, now_ms);
-        state.log.advance_log_start(start);
+        if start > state.log.log_start_offset() && !state.is_follower() {
+            state.log.advance_log_start(start);
+            state.announce(true);
+        }
         state.log.has_segments_below_start()
     }
 
@@ -150,6 +171,7 @@ impl Partition {
     /// # Errors
     /// [`LogError::Io`].
     pub(crate) fn remove_segments(self: &Arc<Self>, now_ms: i64) -> Result<usize, LogError> {
+        let _upkeep = self.upkeep.read();
         // The closed segments go even if the roll fails, and make room for the next attempt.
         let rolled = self.roll_if(now_ms, Log::is_active_below_start);
         let removed = self.remove_closed_segments(now_ms)?;
@@ -168,6 +190,7 @@ impl Partition {
     /// # Errors
     /// [`LogError::Io`].
     pub(crate) fn free_space(self: &Arc<Self>, now_ms: i64) -> Result<(), LogError> {
+        let _upkeep = self.upkeep.read();
         let due = {
             let mut state = self.state.lock();
             let is_default = state.log.config().file_delete_delay_ms == LogConfig::default().file_delete_delay_ms;
@@ -257,6 +280,7 @@ impl Partition {
         let mut state = self.state.lock();
         if let Some(planned) = state.planned_start.take().filter(|_| is_durable) {
             state.log.advance_log_start(planned);
+            state.announce(true);
         }
     }
 

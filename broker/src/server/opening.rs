@@ -101,6 +101,7 @@ fn open_partition(
             Partition::offline(name, index, internal, log, (&error, opening), shared)
         }
     };
+    partition.resume_replica(checkpoints.high_watermark(&topic.name, index));
     partition.fit_to_memory(opening.now_ms, !opening.clean);
     Arc::new(partition)
 }

@@ -67,6 +67,7 @@ impl Storage {
         let leader_epoch = begin_leader_epoch(&catalogue, clean, &space).map_err(failed)?;
         let scheduler = SyncScheduler::default();
         let shared = Arc::new(PartitionShared {
+            replication: None,
             journal: Journal::of(&config, &files, &scheduler),
             files,
             scheduler,

@@ -131,7 +131,7 @@ impl Partition {
     fn small_tail(&self) -> Option<(LogTail, LogPosition)> {
         let state = self.state.lock();
         let is_eligible = state.closed.is_none() && state.journal.unsynced_bytes <= UNSYNCED_BYTES_MAX;
-        let tail = state.log.tail_after(state.high_watermark)?;
+        let tail = state.log.tail_after(state.durable)?;
         (is_eligible && tail.length <= TAIL_BYTES_MAX).then(|| (tail, state.log.end()))
     }
 }
@@ -143,7 +143,6 @@ impl Member {
         partition.shared.dirty.remove(*bytes);
         let mut state = partition.state.lock();
         state.log.journaled(end.offset);
-        state.durable_end = end.offset;
         // A checkpoint or a roll that found this round queued has left its sync to it.
         state.sync_queued = state.closed.is_none()
             && (state.log.end() != *end || state.log.awaits_sync() || state.log.has_unsynced_roll());
@@ -152,6 +151,6 @@ impl Member {
         } else {
             (state.unsynced_records, state.unsynced_since_ms) = (0, i64::MAX);
         }
-        state.advance(*end)
+        state.synced_to(*end)
     }
 }

@@ -85,24 +85,35 @@ impl Log {
         let base_offset = self.next_offset();
         let front = header.stamp(base_offset, leader_epoch);
         (header.base_offset, header.leader_epoch) = (base_offset, leader_epoch);
-        self.make_writable(&header, now_ms)?;
+        self.write_stamped(&header, &front, &batch[STAMPED_BYTES..], now_ms)?;
+        Ok(header)
+    }
+
+    /// Writes a batch that has its offsets and epoch, given as its stamped front and the rest.
+    pub(super) fn write_stamped(
+        &mut self,
+        header: &BatchHeader,
+        front: &[u8],
+        rest: &[u8],
+        now_ms: i64,
+    ) -> Result<(), LogError> {
+        self.make_writable(header, now_ms)?;
         let files = self.files.clone();
         let failed = |source| LogError::Io { path: files.directory().to_owned(), source };
         let Some(segment) = self.segments.active_mut() else { return Err(failed(std::io::ErrorKind::NotFound.into())) };
         let file = segment.file(&files).map_err(failed)?;
-        let rest = &batch[STAMPED_BYTES..];
         segment.recent_from = segment.recent_from.min(segment.size);
-        let should_flush = segment.append(&*file, &header, &front, rest, &self.config).map_err(failed)?;
+        let should_flush = segment.append(&*file, header, front, rest, &self.config).map_err(failed)?;
         let segment_base = segment.base_offset;
         self.dirty.mark(FileName::Segment(segment_base, FileKind::Log), file, false);
         if should_flush {
             // The indexes can be made again from the log: that they cannot be written is not this batch's fault.
             let _ = self.flush_indexes();
         }
-        self.epochs.note(leader_epoch, base_offset);
+        self.epochs.note(header.leader_epoch, header.base_offset);
         self.segments.advance_end(header.next_offset());
         self.recovery_point.add_bytes(header.size() as u64);
-        Ok(header)
+        Ok(())
     }
 
     /// Sees to it that the last segment takes the batch: makes the first one, or rolls.

@@ -118,19 +118,25 @@ impl Log {
 
     fn log_facts<'a>(&self, segments: &'a [SegmentFacts], high_watermark: i64) -> LogFacts<'a> {
         let high_watermark = high_watermark.min(self.recovery_point.synced());
+        let undecided = [self.producers.first_undurable_offset(), self.producers.first_unstable_offset()];
         LogFacts {
             segments,
             log_start_offset: self.log_start_offset(),
             log_end_offset: self.next_offset(),
             high_watermark,
-            // Of a transaction whose marker a crash may take nobody can say what becomes of its records.
-            last_stable_offset: self.producers.first_undurable_offset().unwrap_or(high_watermark),
+            // Of a transaction whose marker a crash or a new leader may take nobody can say what becomes of its records.
+            last_stable_offset: undecided.into_iter().flatten().min().unwrap_or(high_watermark),
             cleaned_to: self.compaction.cleaned_to(),
         }
     }
 }
 
 impl Round {
+    /// The offset below which the round may remove records.
+    pub(crate) fn bound(&self) -> i64 {
+        self.cleanable.bound
+    }
+
     /// Limits the round's batches, codecs and read buffer to `pool`.
     pub(crate) fn within(self, pool: &DecompressionPool) -> Self {
         Self { pool: pool.clone(), ..self }

@@ -93,6 +93,11 @@ impl LeaderEpochs {
         (self.outdated || self.saved < self.starts.len()).then_some(&self.starts)
     }
 
+    /// Whether the checkpoint file holds entries that are no longer true.
+    pub(super) fn is_outdated(&self) -> bool {
+        self.outdated
+    }
+
     /// Those up to `latest` are in the file now.
     pub(super) fn saved(&mut self, latest: i32) {
         self.saved = self.starts.partition_point(|(epoch, _)| *epoch <= latest);

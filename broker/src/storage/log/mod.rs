@@ -1,7 +1,7 @@
 //! One partition's log: Kafka's segment files, written, read and recovered.
 //!
 //! The log is synchronous and knows neither tasks nor requests; its files are reached through [`crate::storage::disk::Disk`].
-//! It has one writer, who holds it exclusively. Invariants: offsets in a log only grow; every byte below a segment's
+//! It has one writer, who holds it exclusively. Invariants: offsets in a log only grow, unless a follower truncates it; every byte below a segment's
 //! `size` belongs to a whole batch with a right checksum; the log's end never comes from a file's length, for files
 //! are grown ahead and end in zeroes; everything below the recovery point is on disk, with what is needed to read it.
 
@@ -10,6 +10,7 @@ mod chain;
 mod checkpoint;
 mod cleaning;
 pub(crate) mod compaction;
+mod copying;
 mod dirty;
 mod epochs;
 mod error;
@@ -32,12 +33,14 @@ mod swapping;
 mod tail;
 #[cfg(test)]
 mod tests;
+mod truncation;
 
 use std::path::Path;
 use std::sync::Arc;
 
 pub(crate) use crate::config::LogConfig;
 pub(crate) use append::Appended;
+pub(crate) use copying::CopyError;
 pub use error::LogError;
 pub(crate) use format::producer_snapshot::ProducerSnapshotEntry;
 pub(crate) use format::transaction_index::AbortedTransaction;
@@ -54,6 +57,7 @@ use uuid::Uuid;
 
 use crate::storage::disk::OpenFiles;
 use compaction::progress::CompactionProgress;
+use copying::CleanedOffset;
 use dirty::DirtyFiles;
 use epochs::LeaderEpochs;
 use files::LogFiles;
@@ -95,6 +99,7 @@ pub(crate) struct Log {
     snapshots: ProducerSnapshots,
     deleted: DeletedSegments,
     compaction: CompactionProgress,
+    cleaned: CleanedOffset,
     record_end: RecordEnd,
     /// The topic's id, written into the partition's directory when that is made.
     topic_id: Uuid,
@@ -116,6 +121,7 @@ impl Log {
             snapshots: ProducerSnapshots::default(),
             deleted: DeletedSegments::default(),
             compaction: CompactionProgress::default(),
+            cleaned: CleanedOffset::default(),
             record_end: RecordEnd::default(),
             files,
             topic_id,
@@ -157,6 +163,11 @@ impl Log {
     /// The partition's directory.
     pub(crate) fn directory(&self) -> &Path {
         self.files.directory()
+    }
+
+    /// The id of its topic; nil for the catalogue.
+    pub(crate) fn topic_id(&self) -> Uuid {
+        self.topic_id
     }
 
     /// The settings in force.
@@ -249,7 +260,8 @@ impl Log {
         self.epochs.at(offset)
     }
 
-    fn failed(&self, source: std::io::Error) -> LogError {
+    /// An I/O error of this log.
+    pub(crate) fn failed(&self, source: std::io::Error) -> LogError {
         LogError::Io { path: self.files.directory().to_owned(), source }
     }
 }

@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
-use super::{Log, LogConfig, LogError, RecordEnd, RecoveryPoint, Segments};
+use super::{CleanedOffset, Log, LogConfig, LogError, RecordEnd, RecoveryPoint, Segments};
 use crate::storage::disk::{OpenFiles, is_out_of_space};
 use directory::Found;
 use load::{SegmentLoader, Trust};
@@ -74,6 +74,9 @@ impl Log {
         let start = opening.log_start_offset.max(found.bases.first().copied().unwrap_or(0));
         let first_offset = found.bases.first().copied().unwrap_or(start);
         log.compaction.set_cleaned_to(opening.cleaned_to);
+        if found.has_cleaned_offset {
+            log.cleaned = CleanedOffset::load(&log.files).map_err(failed)?;
+        }
         let durable_end = if found.sync_failed { log.sync_failed_at().map_err(failed)? } else { None };
         // What is deleted needs no recovery.
         let below = opening.recovery_point.min(durable_end.unwrap_or(i64::MAX)).max(first_offset);
@@ -84,8 +87,12 @@ impl Log {
             everything,
             below,
             end: durable_end.unwrap_or(i64::MAX),
-            may_miss_below: if everything { i64::MAX } else { compacted_below },
-            is_gapless: opening.is_known && opening.cleaned_to.is_none() && !log.config.compact,
+            may_miss_below: if everything { i64::MAX } else { compacted_below.max(log.cleaned.between_segments) },
+            may_skip_below: log.cleaned.within_segments,
+            is_gapless: opening.is_known
+                && opening.cleaned_to.is_none()
+                && !log.config.compact
+                && !found.has_cleaned_offset,
             has_aborted: found.has_aborted,
             quarantined: found.quarantined.clone(),
         };
@@ -102,6 +109,7 @@ impl Log {
             log.begin_at(start, opening.now_ms)?;
         }
         log.replay(&found, &trust)?;
+        log.limit_cleaned_offset()?;
         log.record_end = RecordEnd::find(&log.files, &log.segments);
         if !opening.clean && !log.segments.is_empty() {
             // Only Kafka's tools read this file.

@@ -35,6 +35,8 @@ pub(super) struct Found {
     pub(super) has_aborted: bool,
     /// Whether a sync failed.
     pub(super) sync_failed: bool,
+    /// Whether a replica has recorded its cleaned offset.
+    pub(super) has_cleaned_offset: bool,
     /// Base offsets of segments that earlier starts put aside, ascending.
     pub(super) quarantined: Vec<i64>,
 }
@@ -74,6 +76,7 @@ impl Found {
         for entry in entries {
             found.has_epochs |= entry.name == super::super::checkpoint::LEADER_EPOCHS;
             found.sync_failed |= entry.name == SYNC_FAILED;
+            found.has_cleaned_offset |= entry.name == super::super::copying::CLEANED_OFFSET;
             if entry.name.ends_with(".tmp") {
                 files.disk().remove(&entry.path)?;
                 continue;

@@ -28,6 +28,8 @@ pub(super) struct Trust {
     pub(super) end: i64,
     /// Below this offset compaction may have left some out.
     pub(super) may_miss_below: i64,
+    /// Below this offset a replica may have copied gaps into a segment.
+    pub(super) may_skip_below: i64,
     /// Nothing was ever left out, as far as is known: a closed segment reaches to the next one.
     pub(super) is_gapless: bool,
     /// Transaction indexes are worth looking for.
@@ -224,6 +226,7 @@ impl<'a> SegmentLoader<'a> {
             below: i64::MAX,
             end: i64::MAX,
             may_miss_below: i64::MAX,
+            may_skip_below: i64::MAX,
             is_gapless: false,
             has_aborted: trust.has_aborted,
             quarantined: Vec::new(),
@@ -326,7 +329,8 @@ impl<'a> SegmentLoader<'a> {
                 let is_first = at == start && start > 0;
                 // A base offset is outside the checksum. One that leaves the compacted range by a gap is damaged.
                 let follows = header.base_offset == least
-                    || header.base_offset > least && header.base_offset <= trust.may_miss_below;
+                    || header.base_offset > least
+                        && header.base_offset <= trust.may_miss_below.max(trust.may_skip_below);
                 (is_first || follows) && header.base_offset < trust.end
             }) else {
                 segment.size = at;

@@ -128,7 +128,13 @@ impl Log {
         Ok(())
     }
 
-    fn replay_marker(&mut self, header: &BatchHeader, batch: &[u8], aborted_from: i64) -> Result<(), LogError> {
+    /// Takes a control batch that is in the log into account. Aborts from `aborted_from` on are added to their index.
+    pub(in crate::storage::log) fn replay_marker(
+        &mut self,
+        header: &BatchHeader,
+        batch: &[u8],
+        aborted_from: i64,
+    ) -> Result<(), LogError> {
         let marker = match read_marker(batch) {
             Ok(Some(marker)) => marker,
             Ok(None) if header.record_count == 0 => {

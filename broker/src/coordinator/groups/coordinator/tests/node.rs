@@ -40,6 +40,7 @@ impl Node {
     pub(super) async fn start_with(disk: &SimulatedDisk, limits: GroupLimits) -> Self {
         disk.create_directory("/data".as_ref()).expect("makes");
         let shared = Arc::new(PartitionShared {
+            replication: None,
             decompression: Default::default(),
             files: Arc::new(OpenFiles::new(Arc::new(disk.clone()), 64)),
             scheduler: SyncScheduler::default(),

@@ -58,6 +58,7 @@ impl Node {
     pub(super) fn open(disk: &SimulatedDisk, leader_epoch: i32) -> Self {
         disk.create_directory("/data".as_ref()).expect("makes");
         let shared = Arc::new(PartitionShared {
+            replication: None,
             decompression: Default::default(),
             files: Arc::new(OpenFiles::new(Arc::new(disk.clone()), 64)),
             scheduler: SyncScheduler::default(),
