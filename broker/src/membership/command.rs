@@ -1,8 +1,11 @@
-//! An operator's commands, and the reasons that they are refused.
+//! An operator's commands, their preconditions and their effects on the row.
 
 use serde::{Deserialize, Serialize};
 
-use super::row::{MEMBERS_MAX, NodeId};
+use super::election::Situation;
+use super::leadership::Leadership;
+use super::row::{MEMBERS_MAX, NodeId, Row};
+use super::status::{ArbiterState, Role};
 
 /// A change that an operator requests. A member runs one at a time, and responds within three session timeouts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -60,4 +63,82 @@ pub(crate) enum CommandError {
     Busy,
     #[error("the change did not complete in time, and may still take effect. Check `pillion cluster status`")]
     TimedOut,
+}
+
+impl Command {
+    /// Checks the preconditions, and returns the command with a switchover's successor chosen.
+    pub(super) fn check(
+        self,
+        at: &Situation<'_>,
+        leadership: Option<&Leadership>,
+        arbiter: &ArbiterState,
+    ) -> Result<Self, CommandError> {
+        use ArbiterState::{Current, EarlierTimeline, OtherSystem, Repairing};
+        use CommandError as Error;
+        let (row, own) = (at.row, at.node_id());
+        let not_leader = || Error::NotLeader { leader: at.leader().map(|_| row.leader) };
+        let refusal = match (self, leadership) {
+            (Self::Repair, _) => match arbiter {
+                Current => Error::RepairNotNeeded,
+                Repairing { .. } | EarlierTimeline { .. } | OtherSystem { .. } => return Ok(self),
+                _ => Error::Arbiter(arbiter.to_string()),
+            },
+            (Self::ElectUnclean, Some(leadership)) if leadership.role() != Role::Elected => {
+                Error::ElectionNotNeeded(own)
+            }
+            (Self::ElectUnclean, None) if !at.has_lost_leader() => Error::ElectionNotNeeded(row.leader),
+            (Self::ElectUnclean, _) if row.member(own).is_none() => Error::UnknownMember(own),
+            (Self::ElectUnclean, _) if at.peers.is_contested(&at.settings.member) => Error::Busy,
+            (Self::ElectUnclean, _) if *arbiter == Current => {
+                let is_complete = at.is_member() && row.is_electable(own) && !at.has_failed;
+                return at.rivals().find(|_| !is_complete).map_or(Ok(self), |id| Err(Error::BetterCandidate(id)));
+            }
+            (Self::ElectUnclean, _) => Error::Arbiter(arbiter.to_string()),
+            (_, None) => not_leader(),
+            (_, Some(leadership)) if leadership.is_handing_over() => Error::Busy,
+            (
+                Self::Switchover { to: Some(node_id) }
+                | Self::SetPreferredLeader { node_id: Some(node_id) }
+                | Self::Remove { node_id },
+                _,
+            ) if row.member(node_id).is_none() => Error::UnknownMember(node_id),
+            (Self::Switchover { to }, Some(leadership)) => match to.or_else(|| leadership.successor(at)) {
+                None => Error::NoSuccessor,
+                Some(node_id) if node_id == own => Error::AlreadyLeader(own),
+                Some(node_id) if !leadership.can_succeed(at, node_id) => Error::NotInSync(node_id),
+                to => return Ok(Self::Switchover { to }),
+            },
+            (Self::Add { node_id }, _) if row.member(node_id).is_some() => Error::AlreadyMember(node_id),
+            (Self::Add { .. }, _) if row.members.len() >= MEMBERS_MAX => Error::Full,
+            (Self::Remove { node_id }, _) if node_id == own => Error::IsLeader(own),
+            (Self::Remove { node_id }, _) if !row.clone().remove(node_id) => Error::BelowFloor(row.floor),
+            _ if *arbiter != Current => Error::Arbiter(arbiter.to_string()),
+            _ => return Ok(self),
+        };
+        Err(refusal)
+    }
+
+    /// Applies a command that has just passed [`Self::check`] to a copy of the row.
+    pub(super) fn apply(self, at: &Situation<'_>, next: &mut Row) {
+        match self {
+            Self::SetPreferredLeader { node_id } => next.preferred_leader = node_id,
+            Self::Add { node_id } => next.invited = Some(node_id),
+            Self::Remove { node_id } => drop(next.remove(node_id)),
+            Self::ElectUnclean => at.elect_uncleanly(next),
+            Self::Switchover { .. } | Self::Repair => {}
+        }
+    }
+
+    /// Whether the command has taken effect. `leader` is the one that serves.
+    pub(super) fn is_done(self, at: &Situation<'_>, leader: Option<NodeId>) -> bool {
+        let is_spread = || at.others().all(|node_id| at.has_stored(node_id) || at.peers.is_lost(node_id));
+        match self {
+            Self::Switchover { to } => leader == to,
+            Self::SetPreferredLeader { node_id } => at.row.preferred_leader == node_id && is_spread(),
+            Self::Add { node_id } => at.row.invited == Some(node_id) || at.row.member(node_id).is_some(),
+            Self::Remove { node_id } => at.row.member(node_id).is_none() && is_spread(),
+            Self::Repair => at.reaches_arbiter,
+            Self::ElectUnclean => leader == Some(at.node_id()),
+        }
+    }
 }

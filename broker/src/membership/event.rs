@@ -6,7 +6,7 @@ use uuid::Uuid;
 
 use super::arbiter::{ArbiterError, ArbiterReading, ArbiterRow, SwapOutcome};
 use super::command::{Command, CommandError};
-use super::row::{Member, NodeId, Saved, Secret};
+use super::row::{MEMBERS_MAX, Member, NodeId, Row, Saved, Secret};
 use super::status::Status;
 
 /// A member's identity and configuration.
@@ -66,6 +66,8 @@ pub(crate) enum Event {
     /// The runtime must keep every acknowledged record until [`Action::Rebuild`]. The failure is not stored, so damage
     /// that a start finds must be reported before the first tick.
     LogFailed,
+    /// The disk responds again after [`Event::LogFailed`], and no log has lost a record.
+    LogRecovered,
     /// The dynamic values of [`Settings::floor`] and [`Settings::elects_uncleanly`] have changed.
     Reconfigured { floor: usize, elects_uncleanly: bool },
     /// An operator's command, which gets exactly one [`Action::Answer`] with the same `id`.
@@ -82,9 +84,10 @@ pub(crate) struct FollowerProgress {
     pub(crate) lag_ms: u64,
     /// Whether it is so close to the log ends that commits could await it without a long pause.
     pub(crate) is_nearly_caught_up: bool,
-    /// Whether it has acknowledged, in every log, the current high watermark and the epoch's first offset.
+    /// Whether it has acknowledged, in every log, the current high watermark and the epoch's first offset. It is
+    /// ignored for a follower that is not awaited, or is in [`super::View::live_in_sync`].
     pub(crate) is_caught_up: bool,
-    /// Whether it has acknowledged the current end of every log.
+    /// Whether it has acknowledged the current end of every log. It is ignored unless the leader is gated or draining.
     pub(crate) is_at_log_end: bool,
 }
 
@@ -115,8 +118,8 @@ pub(crate) enum Action {
     /// Send the machine's current status to a peer, and report [`Event::Status`] or [`Event::Refused`]. If an exchange
     /// with that address is in progress, one more must follow it. Unanswered peers are retried by the machine.
     Send { node_id: NodeId, address: String },
-    /// Stop fetching, so that no further acknowledgement leaves, and only then open a gated leader's term. Nobody may
-    /// fetch until the [`Action::Await`] that follows.
+    /// End an earlier leadership, or stop fetching so that no further acknowledgement leaves, and only then open a gated
+    /// leader's term. Nobody may fetch until the [`Action::Await`] that follows.
     Lead { epoch: i32 },
     /// Set the followers that commits await, and those that may fetch. When a node's entry in `followers` changes or
     /// goes, its connections must be closed and its acknowledgements forgotten. Neither includes the leader.
@@ -181,4 +184,33 @@ pub(crate) enum Refusal {
          node, run `pillion cluster add {node_id}`"
     )]
     Full { node_id: NodeId, members: Vec<NodeId> },
+}
+
+impl Refusal {
+    /// The reason that a node and directory that `row` does not list may not join, if there is one.
+    pub(super) fn of_applicant(row: &Row, applicant: &Member) -> Option<Self> {
+        let node_id = applicant.node_id;
+        if row.replaced.get(&node_id) == Some(&applicant.directory_id.to_string()) {
+            return Some(Self::Replaced(node_id));
+        }
+        for other in row.members.iter().filter(|other| other.node_id != node_id) {
+            let shared = applicant.listeners.values().find(|own| other.listeners.values().any(|taken| taken == *own));
+            let address = match shared {
+                _ if other.peer_address == applicant.peer_address => other.peer_address.clone(),
+                Some(listener) => format!("{}:{}", listener.host, listener.port),
+                None => continue,
+            };
+            return Some(Self::DuplicateAddress { node_id: other.node_id, address });
+        }
+        let is_invited = row.invited == Some(node_id);
+        let seats = if is_invited { MEMBERS_MAX } else { row.size.min(MEMBERS_MAX) };
+        if row.member(node_id).is_some() {
+            None
+        } else if row.removed.contains(&node_id) && !is_invited {
+            Some(Self::Removed(node_id))
+        } else {
+            let members = row.members.iter().map(|member| member.node_id);
+            (row.members.len() >= seats).then(|| Self::Full { node_id, members: members.collect() })
+        }
+    }
 }

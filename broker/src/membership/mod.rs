@@ -13,12 +13,18 @@
 
 mod arbiter;
 mod command;
+mod election;
 mod event;
+mod leadership;
+mod machine;
+mod peers;
+mod register;
 mod row;
 mod status;
 
 pub use arbiter::{Arbiter, ArbiterError, ArbiterFuture, ArbiterReading, ArbiterRow, ArbiterServer, SwapOutcome};
 pub(crate) use command::{Command, CommandError};
 pub(crate) use event::{Action, Event, Follower, FollowerProgress, Refusal, Settings};
+pub(crate) use machine::Machine;
 pub(crate) use row::{Address, Member, NodeId, Row, Saved, Secret};
 pub(crate) use status::{ArbiterState, Role, Status, View};

@@ -14,6 +14,9 @@ pub(crate) type NodeId = i32;
 /// The most members that a set can have.
 pub(super) const MEMBERS_MAX: usize = 3;
 
+/// The most removed nodes that a row remembers.
+const REMOVED_MAX: usize = 8;
+
 /// The advertised address of a client listener.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Address {
@@ -76,6 +79,10 @@ pub(crate) struct Row {
     /// The last epoch that may have begun without some committed records.
     pub(crate) unclean_epoch: Option<i32>,
     pub(crate) leader: NodeId,
+    /// The process that was elected. After a restart, the leader needs a new epoch.
+    pub(super) leader_incarnation: u64,
+    /// Set before an automatic unclean election. An in-sync member that is still running clears it, which prevents one.
+    pub(super) is_challenged: bool,
     pub(crate) preferred_leader: Option<NodeId>,
     /// Ordered by node id.
     pub(crate) members: Vec<Member>,
@@ -114,6 +121,10 @@ impl Row {
         self.in_sync.difference(&self.rebuilding).copied()
     }
 
+    pub(super) fn is_electable(&self, node_id: NodeId) -> bool {
+        self.in_sync.contains(&node_id) && !self.rebuilding.contains(&node_id)
+    }
+
     /// The fewest members that have stored any settled row or committed record.
     pub(super) fn copies(&self) -> usize {
         self.floor.min(self.in_sync.len())
@@ -127,10 +138,46 @@ impl Row {
         }
     }
 
-    /// Takes a member out of the in-sync set.
-    pub(super) fn drop_from_sync(&mut self, node_id: NodeId) {
-        self.in_sync.remove(&node_id);
+    /// Records that a member has lost data.
+    pub(super) fn demote(&mut self, node_id: NodeId) {
+        if self.in_sync.contains(&node_id) {
+            self.rebuilding.insert(node_id);
+        }
+    }
+
+    /// Reduces the in-sync set to the leader and the electable members that are healthy, if those meet the floor.
+    /// Otherwise all stay, so that whichever recovers first can meet it.
+    pub(super) fn shrink(&mut self, is_healthy: impl Fn(NodeId) -> bool) {
+        let healthy: BTreeSet<_> = self.electable().filter(|id| *id == self.leader || is_healthy(*id)).collect();
+        if healthy.len() >= self.floor {
+            self.in_sync = healthy;
+            self.rebuilding.clear();
+        }
+    }
+
+    /// Removes a follower. Returns false if too few members would remain in sync.
+    pub(super) fn remove(&mut self, node_id: NodeId) -> bool {
+        self.members.retain(|member| member.node_id != node_id);
+        self.floor = self.floor.min(self.members.len());
+        self.preferred_leader.take_if(|preferred| *preferred == node_id);
+        self.replaced.remove(&node_id);
+        self.failures.remove(&node_id);
         self.rebuilding.remove(&node_id);
+        self.removed.push(node_id);
+        self.removed.drain(..self.removed.len().saturating_sub(REMOVED_MAX));
+        !self.in_sync.remove(&node_id) || self.electable().count() >= self.floor
+    }
+
+    /// Adds a node, or gives an existing one a new directory.
+    pub(super) fn admit(&mut self, member: Member) {
+        let node_id = member.node_id;
+        if let Some(previous) = self.member(node_id) {
+            self.replaced.insert(node_id, previous.directory_id.to_string());
+            self.demote(node_id);
+        }
+        self.invited.take_if(|invited| *invited == node_id);
+        self.removed.retain(|removed| *removed != node_id);
+        self.put(member);
     }
 
     pub(super) fn encode(&self, secret: &Secret) -> ArbiterRow {

@@ -1,0 +1,148 @@
+//! The rules for standing for election, and the facts that every decision is based on.
+
+use std::collections::BTreeSet;
+
+use super::event::Settings;
+use super::peers::Peers;
+use super::row::{NodeId, Row};
+use super::status::Leading;
+
+/// The facts at the time of one event.
+pub(super) struct Situation<'a> {
+    pub(super) settings: &'a Settings,
+    /// The member's durable row.
+    pub(super) row: &'a Row,
+    pub(super) peers: &'a Peers,
+    pub(super) now_ms: u64,
+    pub(super) reaches_arbiter: bool,
+    pub(super) has_failed: bool,
+    pub(super) is_leaving: bool,
+}
+
+impl Situation<'_> {
+    pub(super) fn node_id(&self) -> NodeId {
+        self.settings.member.node_id
+    }
+
+    pub(super) fn others(&self) -> impl Iterator<Item = NodeId> {
+        self.row.members.iter().map(|member| member.node_id).filter(|node_id| *node_id != self.node_id())
+    }
+
+    /// Whether the row lists this directory, and no other process is known to use it.
+    pub(super) fn is_member(&self) -> bool {
+        self.row.has(&self.settings.member) && !self.peers.is_contested(&self.settings.member)
+    }
+
+    pub(super) fn has_stored(&self, node_id: NodeId) -> bool {
+        node_id == self.node_id() || self.peers.status(node_id).is_some_and(|status| status.row == *self.row)
+    }
+
+    /// The report of another member that leads the row's epoch and can be reached.
+    pub(super) fn leader(&self) -> Option<&Leading> {
+        let status = self.peers.status(self.row.leader).filter(|status| status.row.epoch == self.row.epoch)?;
+        status.leading.as_ref().filter(|_| !self.peers.is_unreachable(self.row.leader))
+    }
+
+    /// For a member that does not lead: whether the leader is gone, or has restarted or resigned.
+    pub(super) fn has_lost_leader(&self) -> bool {
+        let Row { leader, epoch, .. } = *self.row;
+        leader == self.node_id()
+            || self.peers.is_unreachable(leader)
+            || self.peers.status(leader).is_some_and(|status| status.row.epoch == epoch && status.leading.is_none())
+    }
+
+    /// The other members with every committed record that are running and able to lead.
+    pub(super) fn rivals(&self) -> impl Iterator<Item = NodeId> {
+        self.others().filter(|node_id| self.row.is_electable(*node_id) && self.peers.is_healthy(*node_id))
+    }
+
+    /// Makes this member the leader of the next epoch, without the in-sync members that the floor lets it drop.
+    fn elect(&self, next: &mut Row) {
+        next.epoch = self.row.epoch.saturating_add(1);
+        (next.leader, next.leader_incarnation) = (self.node_id(), self.settings.incarnation);
+        next.shrink(|node_id| self.peers.is_healthy(node_id));
+    }
+
+    /// Makes this member the leader and the only in-sync member.
+    pub(super) fn elect_uncleanly(&self, next: &mut Row) {
+        let own = &self.settings.member;
+        if !next.has(own) {
+            next.admit(own.clone());
+        }
+        let is_complete = next.is_electable(own.node_id) && !self.has_failed;
+        (next.in_sync, next.rebuilding, next.is_challenged) = ([own.node_id].into(), BTreeSet::new(), false);
+        self.elect(next);
+        if !is_complete {
+            next.unclean_epoch = Some(next.epoch);
+        }
+    }
+}
+
+/// The row with which a member creates its set.
+pub(super) fn first_row(settings: &Settings) -> Row {
+    Row {
+        cluster_id: settings.cluster_id.clone(),
+        epoch: settings.first_epoch,
+        leader: settings.member.node_id,
+        leader_incarnation: settings.incarnation,
+        members: vec![settings.member.clone()],
+        in_sync: [settings.member.node_id].into(),
+        floor: 1,
+        target_floor: 1,
+        size: settings.size,
+        ..Row::default()
+    }
+}
+
+/// The timers of a member that does not lead.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub(super) struct Candidacy {
+    /// Whether the process began after a crash, and has not seen a leader serve since.
+    has_crashed: bool,
+    lost_since_ms: Option<u64>,
+    challenged_since_ms: Option<u64>,
+}
+
+impl Candidacy {
+    pub(super) fn new(settings: &Settings) -> Self {
+        Self { has_crashed: !settings.stopped_cleanly, ..Self::default() }
+    }
+
+    pub(super) fn observe(&mut self, at: &Situation<'_>) {
+        self.has_crashed &= !at.leader().is_some_and(|leader| leader.is_serving);
+        self.lost_since_ms = at.has_lost_leader().then(|| self.lost_since_ms.unwrap_or(at.now_ms));
+        let is_challenged = at.row.is_challenged && at.reaches_arbiter;
+        self.challenged_since_ms = is_challenged.then(|| self.challenged_since_ms.unwrap_or(at.now_ms));
+    }
+
+    /// Changes `next` if this member should stand now.
+    pub(super) fn stand(&self, at: &Situation<'_>, next: &mut Row) {
+        let timeout_ms = at.settings.session_timeout_ms;
+        let has_waited = |since_ms: Option<u64>, wait_ms| since_ms.is_some_and(|since| at.now_ms - since >= wait_ms);
+        let mut complete = at.others().filter(|node_id| at.row.is_electable(*node_id));
+        if !at.row.is_electable(at.node_id()) {
+            // This member may only be cut off. Any in-sync member that still reaches the arbiter clears the challenge.
+            let is_alone = has_waited(self.lost_since_ms, timeout_ms) && complete.all(|id| at.peers.is_lost(id));
+            if at.settings.elects_uncleanly && is_alone && !at.has_failed {
+                next.is_challenged = true;
+                if has_waited(self.challenged_since_ms, 2 * timeout_ms) {
+                    at.elect_uncleanly(next);
+                }
+            }
+            return;
+        }
+        // A failed log disqualifies a member, unless every copy has one.
+        if at.has_failed && complete.any(|node_id| at.peers.new_failure(at.row, node_id).is_none()) {
+            return;
+        }
+        let wait_ms = match at.rivals().next() {
+            Some(_) if self.has_crashed => timeout_ms / 3,
+            _ if at.rivals().any(|node_id| at.row.preferred_leader == Some(node_id)) => timeout_ms / 10,
+            _ => 0,
+        };
+        let is_asked = at.leader().is_some_and(|leader| leader.successor == Some(at.node_id()));
+        if is_asked || (has_waited(self.lost_since_ms, wait_ms) && 1 + at.peers.witnesses(at.row) >= at.row.copies()) {
+            at.elect(next);
+        }
+    }
+}

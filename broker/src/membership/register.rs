@@ -1,0 +1,273 @@
+//! A member's copy of the row, kept in step with its disk and with the arbiter.
+//!
+//! An arbiter that fails over or is restored can bring back an old row, whose in-sync set may lack committed records.
+//! A member that notices raises its *fence*, and from then on accepts no row of an earlier lineage. Once every member has
+//! reported its copy under that fence, no earlier row can settle any more, and the newest copy is written back.
+
+use super::arbiter::{ArbiterError, ArbiterReading, ArbiterServer, SwapOutcome};
+use super::event::{Action, Refusal, Settings};
+use super::peers::Peers;
+use super::row::{Lineage, Member, Row, Saved, Secret, Stamp};
+use super::status::{ArbiterState, Status};
+
+/// The epochs that a repair skips if a member is missing, since that member may have led some that nobody else knows.
+const EPOCHS_SKIPPED: i32 = 10_000;
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+enum Call {
+    /// `known` is the copy at the time of the call. A newer one may arrive from a peer meanwhile.
+    Read {
+        known: Option<Stamp>,
+    },
+    Swap(Box<Row>),
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(super) struct Register {
+    latest: Option<Saved>,
+    /// The state that is being written.
+    storing: Option<Saved>,
+    durable: Option<Saved>,
+    call: Option<Call>,
+    /// The server of the last reading, and the version that it held.
+    seen: Option<(ArbiterServer, Option<i64>)>,
+    state: ArbiterState,
+    /// Whether the last reading is known to be out of date.
+    must_read: bool,
+    read_due_ms: u64,
+}
+
+impl Register {
+    pub(super) fn new(saved: Option<Saved>) -> Self {
+        Self {
+            latest: saved.clone(),
+            storing: None,
+            durable: saved,
+            call: None,
+            seen: None,
+            state: ArbiterState::Unread,
+            must_read: true,
+            read_due_ms: 0,
+        }
+    }
+
+    /// The newest row, which may not be durable yet.
+    pub(super) fn latest(&self) -> Option<&Row> {
+        self.latest.as_ref().map(|saved| &saved.row)
+    }
+
+    pub(super) fn durable(&self) -> Option<&Saved> {
+        self.durable.as_ref()
+    }
+
+    /// `Repairing` lists no members here.
+    pub(super) fn state(&self) -> &ArbiterState {
+        &self.state
+    }
+
+    pub(super) fn is_current(&self) -> bool {
+        self.state == ArbiterState::Current
+    }
+
+    /// Whether a swap may begin. Every row is derived from a durable one, so that a repair finds its author.
+    pub(super) fn is_idle(&self) -> bool {
+        self.call.is_none() && !self.must_read && self.storing.is_none() && self.latest == self.durable
+    }
+
+    pub(super) fn stored(&mut self) {
+        if let Some(saved) = self.storing.take() {
+            self.durable = Some(saved);
+        }
+    }
+
+    /// Takes a peer's row if it is newer, and a member's fence if it is later.
+    pub(super) fn learn(&mut self, status: &Status) {
+        let is_adopted = self.adopt(&status.row);
+        let Some(saved) = &mut self.latest else { return };
+        let is_raised = status.fence > saved.fence && saved.row.has(&status.member);
+        if is_raised {
+            saved.fence = status.fence;
+            self.state = ArbiterState::Repairing { missing: Vec::new() };
+        }
+        if is_raised || (is_adopted && !self.is_current()) {
+            self.read_soon();
+        }
+    }
+
+    fn adopt(&mut self, row: &Row) -> bool {
+        let Some(saved) = &mut self.latest else { return false };
+        let is_newer =
+            row.stamp > saved.row.stamp && row.stamp.lineage >= saved.fence && row.cluster_id == saved.row.cluster_id;
+        if is_newer {
+            (saved.row, saved.fence) = (row.clone(), row.stamp.lineage);
+        }
+        is_newer
+    }
+
+    fn read_soon(&mut self) {
+        (self.must_read, self.read_due_ms) = (true, 0);
+    }
+
+    /// Handles the result of a read.
+    pub(super) fn read(
+        &mut self,
+        result: Result<ArbiterReading, ArbiterError>,
+        settings: &Settings,
+    ) -> Result<(), Refusal> {
+        let Some(Call::Read { known }) = self.call.take() else { return Ok(()) };
+        let ArbiterReading { server, row: stored } = match result {
+            Ok(reading) => reading,
+            Err(error) => {
+                self.state = ArbiterState::Unreachable(error.to_string());
+                return Ok(());
+            }
+        };
+        let is_first = self.seen.replace((server, stored.as_ref().map(|stored| stored.version))).is_none();
+        self.must_read = false;
+        let (row, secret) = match stored.as_ref().map(Row::decode) {
+            Some(None) => {
+                self.state = ArbiterState::Unreadable;
+                return Ok(());
+            }
+            decoded => decoded.flatten().unzip(),
+        };
+        let is_overtaken = known != self.latest().map(|row| row.stamp);
+        if let (Some(row), Some(secret)) = (&row, secret) {
+            let own = self.latest().map_or(&settings.cluster_id, |row| &row.cluster_id);
+            let has_data = self.latest.is_some() || !settings.is_empty;
+            if has_data && *own != row.cluster_id {
+                let refusal = Refusal::OtherCluster { own: own.clone(), found: row.cluster_id.clone() };
+                self.state = ArbiterState::OtherCluster(row.cluster_id.clone());
+                // A running member keeps serving, as it does when the arbiter is down.
+                return if is_first || self.latest.is_none() { Err(refusal) } else { Ok(()) };
+            }
+            if self.latest.is_none() && has_data && !row.has(&settings.member) {
+                return Err(Refusal::NotEmpty);
+            }
+            self.latest.get_or_insert_with(|| Saved { secret, row: row.clone(), fence: row.stamp.lineage });
+            self.adopt(row);
+        }
+        if is_overtaken && row.as_ref() != self.latest() {
+            self.read_soon();
+        } else {
+            self.state = self.judge(server, row.as_ref(), settings.is_lossless);
+        }
+        Ok(())
+    }
+
+    /// Compares a reading with the copy, and raises the fence if the arbiter may have lost a row.
+    fn judge(&mut self, server: ArbiterServer, stored: Option<&Row>, is_lossless: bool) -> ArbiterState {
+        let Some(Saved { row, fence, .. }) = &mut self.latest else { return ArbiterState::Current };
+        if server.system_id != fence.system_id {
+            return ArbiterState::OtherSystem { found: server.system_id, expected: fence.system_id };
+        }
+        if server.timeline < fence.timeline {
+            return ArbiterState::EarlierTimeline { found: server.timeline, expected: fence.timeline };
+        }
+        if *fence == row.stamp.lineage {
+            let is_same_timeline = server.timeline == fence.timeline;
+            if stored == Some(row) && (is_same_timeline || is_lossless) {
+                return ArbiterState::Current;
+            }
+            fence.generation = fence.generation.saturating_add(is_same_timeline.into());
+        }
+        fence.timeline = server.timeline;
+        ArbiterState::Repairing { missing: Vec::new() }
+    }
+
+    /// Writes the next row, or the first one. The register must be idle and current.
+    pub(super) fn propose(&mut self, mut next: Row, settings: &Settings) -> Option<Action> {
+        let (mut server, _) = self.seen?;
+        let base = self.latest().map(|row| row.stamp);
+        if let Some(Stamp { lineage, .. }) = base {
+            // The row may be from a peer, or from before a lossless failover.
+            server = ArbiterServer { timeline: lineage.timeline.max(server.timeline), ..lineage.server() };
+        }
+        let Stamp { lineage, version } = base.unwrap_or_default();
+        next.stamp = Stamp { lineage: Lineage::new(lineage.generation, server), version: version.saturating_add(1) };
+        Some(self.swap(base.map(|base| base.version), next, settings))
+    }
+
+    fn swap(&mut self, expected_version: Option<i64>, next: Row, settings: &Settings) -> Action {
+        let row = next.encode(self.latest.as_ref().map_or(&settings.secret, |saved| &saved.secret));
+        self.call = Some(Call::Swap(Box::new(next)));
+        Action::Swap { expected_version, row }
+    }
+
+    /// Handles the result of a swap. `secret` is the one that a first row was written with.
+    pub(super) fn swapped(&mut self, result: Result<SwapOutcome, ArbiterError>, secret: &Secret) {
+        let Some(Call::Swap(row)) = self.call.take() else { return };
+        match result {
+            Ok(SwapOutcome::Written) => {
+                let fence = row.stamp.lineage;
+                self.latest.get_or_insert_with(|| Saved { secret: secret.clone(), row: (*row).clone(), fence });
+                self.adopt(&row);
+                if !self.is_current() {
+                    self.read_soon();
+                }
+            }
+            Ok(SwapOutcome::Conflict) => self.read_soon(),
+            Err(error) => self.state = ArbiterState::Unreachable(error.to_string()),
+        }
+    }
+
+    /// Begins a repair on the server of the last reading, although it is of another system or an earlier timeline.
+    pub(super) fn accept_server(&mut self) {
+        let is_other = matches!(self.state, ArbiterState::OtherSystem { .. } | ArbiterState::EarlierTimeline { .. });
+        if let (true, Some(saved), Some((server, _))) = (is_other, &mut self.latest, self.seen) {
+            saved.fence = Lineage::new(saved.fence.generation.saturating_add(1), server);
+            self.state = ArbiterState::Repairing { missing: Vec::new() };
+        }
+    }
+
+    /// While a repair is pending: the newest known copy, and its members that have not handed in theirs.
+    pub(super) fn copies<'a>(&'a self, own: &Member, peers: &'a Peers) -> Option<(&'a Row, Vec<&'a Member>)> {
+        let saved = self.latest.as_ref().filter(|saved| saved.fence != saved.row.stamp.lineage)?;
+        let copies = peers.statuses().map(|status| &status.row).chain([&saved.row]);
+        let newest = copies.max_by_key(|row| row.stamp)?;
+        let has_handed_in = |member| peers.status_of(member).is_some_and(|status| status.fence == saved.fence);
+        Some((newest, newest.members.iter().filter(|member| !member.is(own) && !has_handed_in(member)).collect()))
+    }
+
+    /// Writes the newest copy back, if every member has handed in its own. With `is_forced`, lost members need not.
+    /// The register must be idle.
+    pub(super) fn repair(&mut self, settings: &Settings, peers: &Peers, is_forced: bool) -> Option<Action> {
+        let (newest, missing) = self.copies(&settings.member, peers)?;
+        let (fence, (server, stored_version)) = (self.latest.as_ref()?.fence, self.seen?);
+        let is_ready = matches!(self.state, ArbiterState::Repairing { .. })
+            && server == fence.server()
+            && missing.iter().all(|member| is_forced && !peers.hears(member));
+        if !is_ready {
+            return None;
+        }
+        let mut next = newest.clone();
+        let version = newest.stamp.version.max(stored_version.unwrap_or(0)).saturating_add(1);
+        next.stamp = Stamp { lineage: fence, version };
+        if !missing.is_empty() {
+            next.epoch = next.epoch.saturating_add(EPOCHS_SKIPPED);
+        }
+        if missing.len() >= newest.copies() {
+            next.unclean_epoch = Some(next.epoch);
+        }
+        Some(self.swap(stored_version, next, settings))
+    }
+
+    /// Starts the store and the read that are due.
+    pub(super) fn flush(&mut self, now_ms: u64, read_interval_ms: u64, actions: &mut Vec<Action>) {
+        if self.storing.is_none() && self.latest != self.durable {
+            self.storing.clone_from(&self.latest);
+            actions.extend(self.latest.clone().map(|saved| Action::Store(Box::new(saved))));
+        }
+        if self.call.is_none() && now_ms >= self.read_due_ms {
+            self.call = Some(Call::Read { known: self.latest().map(|row| row.stamp) });
+            self.read_due_ms = now_ms + read_interval_ms;
+            actions.push(Action::Read);
+        }
+    }
+
+    /// Makes the next read due, for a search in which no time passes.
+    #[cfg(test)]
+    pub(super) fn expire(&mut self) {
+        self.read_due_ms = 0;
+    }
+}
