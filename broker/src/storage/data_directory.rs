@@ -5,6 +5,8 @@
 //! write, and keeps its ids. `.lock` keeps a second process out. `.kafka_cleanshutdown`
 //! is there only after a clean stop.
 
+mod member;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,8 +18,10 @@ use crate::storage::disk::Disk;
 
 /// The format of a directory without a journal.
 const FORMAT: u32 = 1;
-/// The format of a directory that may have a journal, and the newest that this program reads.
+/// The format of a directory that may have a journal.
 const JOURNALED_FORMAT: u32 = 2;
+/// The format of a replica set member's directory, which may have a journal too. It is the newest that this program reads.
+const MEMBER_FORMAT: u32 = 3;
 pub(crate) const META: &str = "meta.properties";
 const META_BYTES_MAX: usize = 64 * 1024;
 const CLEAN_MARKER: &str = ".kafka_cleanshutdown";
@@ -38,7 +42,7 @@ pub enum DataDirectoryError {
     #[error("the data directory {} is in use by another process. Stop that process, or choose another --data-dir", .0.display())]
     InUse(PathBuf),
     /// It was written by a newer version.
-    #[error("the data directory {} has format {found}, but this version of pillion supports formats up to {JOURNALED_FORMAT}. Start a newer pillion", path.display())]
+    #[error("the data directory {} has format {found}, but this version of pillion supports formats up to {MEMBER_FORMAT}. Start a newer pillion", path.display())]
     NewerFormat {
         /// The directory.
         path: PathBuf,
@@ -66,12 +70,21 @@ pub(crate) struct DataDirectory {
     /// `meta.properties` as it shall be, where it is not so yet.
     completed_meta: Option<String>,
     clean: bool,
+    is_member: bool,
     _lock: Box<dyn Send + Sync>,
 }
 
 impl DataDirectory {
-    /// Makes or takes the directory, for this process alone.
+    /// Creates or locks the directory for a single node. A replica set member's directory is refused.
     pub(crate) fn open(disk: Arc<dyn Disk>, path: &Path, node_id: i32) -> Result<Self, DataDirectoryError> {
+        let mut directory = Self::lock(disk, path, node_id)?;
+        if directory.is_member {
+            directory.leave()?;
+        }
+        Ok(directory)
+    }
+
+    fn lock(disk: Arc<dyn Disk>, path: &Path, node_id: i32) -> Result<Self, DataDirectoryError> {
         let failed = |source| DataDirectoryError::Io { path: path.to_owned(), source };
         disk.create_private_directory(path).map_err(failed)?;
         let lock = disk.lock(&path.join(".lock")).map_err(|error| match error.kind() {
@@ -79,8 +92,10 @@ impl DataDirectory {
             _ => failed(error),
         })?;
         let meta = disk.read_small(&path.join(META), META_BYTES_MAX).map_err(failed)?;
+        let meta = meta.as_deref().map(String::from_utf8_lossy);
+        let format = meta.as_ref().and_then(|meta| meta_value(meta, "pillion.format")?.parse().ok());
         let (cluster_id, directory_id, completed_meta) = match meta {
-            Some(meta) => check_meta(path, &String::from_utf8_lossy(&meta), node_id)?,
+            Some(meta) => check_meta(path, &meta, node_id)?,
             None => {
                 if !disk.list(&path.join(super::names::CATALOGUE_DIRECTORY)).map_err(failed)?.is_empty() {
                     tracing::warn!(directory = %path.display(), "{META} is missing: the broker gets a new cluster id");
@@ -96,7 +111,8 @@ impl DataDirectory {
             }
         };
         let clean = disk.read_small(&path.join(CLEAN_MARKER), META_BYTES_MAX).map_err(failed)?.is_some();
-        Ok(Self { disk, path: path.to_owned(), cluster_id, directory_id, completed_meta, clean, _lock: lock })
+        let (path, is_member) = (path.to_owned(), format == Some(MEMBER_FORMAT));
+        Ok(Self { disk, path, cluster_id, directory_id, completed_meta, clean, is_member, _lock: lock })
     }
 
     /// The cluster's id: 16 bytes in URL-safe base64, as Kafka writes it.
@@ -149,9 +165,14 @@ pub(super) fn mark_journaled(disk: &dyn Disk, root: &Path, is_journaled: bool) -
         // An earlier attempt may have failed after its rename.
         return if is_journaled { disk.sync_directory(root) } else { Ok(()) };
     }
-    let others = meta.lines().filter(|line| !line.trim_start().starts_with("pillion.format"));
+    disk.replace_small(&path, with_value(&meta, "pillion.format", to).as_bytes())
+}
+
+/// The content of `meta.properties` with one key set.
+fn with_value(meta: &str, key: &str, value: impl std::fmt::Display) -> String {
+    let others = meta.lines().filter(|line| !line.trim_start().starts_with(key));
     let content: String = others.flat_map(|line| [line, "\n"]).collect();
-    disk.replace_small(&path, format!("{content}pillion.format={to}\n").as_bytes())
+    format!("{content}{key}={value}\n")
 }
 
 /// The value of a key in `meta.properties`.
@@ -163,7 +184,7 @@ pub(crate) fn meta_value(meta: &str, key: &str) -> Option<String> {
 /// The directory's format, if it is not one that this program knows. A directory that Kafka wrote has none.
 pub(crate) fn unknown_format(meta: &str) -> Option<String> {
     meta_value(meta, "pillion.format")
-        .filter(|found| !found.parse::<u32>().is_ok_and(|format| format <= JOURNALED_FORMAT))
+        .filter(|found| !found.parse::<u32>().is_ok_and(|format| format <= MEMBER_FORMAT))
 }
 
 /// Why a `meta.properties` cannot be one that Kafka or pillion wrote; `None` if it can.

@@ -11,6 +11,8 @@ pub(crate) const CATALOGUE_DIRECTORY: &str = "__pillion_catalogue-0";
 pub(crate) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 /// The journal of small appends.
 pub(crate) const JOURNAL: &str = "pillion.journal";
+/// A replica set member's record of how much of the catalogue is in effect.
+pub(crate) const APPLIED_CATALOGUE: &str = "pillion-catalogue-applied";
 /// The longest name that file systems accept.
 const FILE_NAME_BYTES_MAX: usize = 255;
 
