@@ -2,8 +2,10 @@
 
 mod admission;
 mod alterations;
+pub(crate) mod cluster;
 mod deletion;
 mod internal_topics;
+mod replica;
 mod share_upkeep;
 
 use std::ops::Range;
@@ -34,6 +36,7 @@ use crate::spans::BrokerSpans;
 use crate::storage::log::{Log, LogConfig, LogError};
 
 pub(crate) use admission::{TopicAdmission, TopicRefusal};
+use cluster::ClusterHandle;
 use deletion::{Leftovers, StaleCheckpoints};
 
 /// The broker, as handlers see it.
@@ -47,6 +50,8 @@ pub(crate) struct BrokerState {
     pub(crate) cluster_id: String,
     /// The data directory's id.
     pub(crate) directory_id: Uuid,
+    /// The replica set, as this term sees it; `None` on a single node.
+    pub(crate) cluster: Option<Arc<ClusterHandle>>,
     pub(crate) topics: Arc<Topics>,
     pub(crate) catalogue: Catalogue,
     pub(crate) partitions: Arc<PartitionShared>,
@@ -180,6 +185,7 @@ impl BrokerState {
             limits,
             cluster_id,
             directory_id,
+            cluster: None,
             topics,
             catalogue,
             partitions,

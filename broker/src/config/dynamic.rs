@@ -99,6 +99,11 @@ impl SettingsInForce {
         Self { start, built_in, every_broker, this_broker, config: changed }
     }
 
+    /// The same start with other stored changes, as [`SettingsInForce::new`].
+    pub(crate) fn with_stored(&self, every_broker: Vec<(String, String)>, this_broker: Vec<(String, String)>) -> Self {
+        Self::new(self.start.clone(), every_broker, this_broker)
+    }
+
     /// The settings as values.
     pub(crate) fn config(&self) -> &BrokerConfig {
         &self.config

@@ -56,8 +56,14 @@ impl Authentication {
     /// Loads the stored credentials, and creates the configured users. Blocks.
     pub(crate) fn open(&mut self, security: LoadedSecurity, catalogue: &Catalogue) -> Result<(), CatalogueError> {
         self.listeners = security.listeners;
-        self.credentials.load(catalogue, self.listeners.iter().any(|listener| listener.sasl.is_some()))?;
-        security.users.apply(&self.credentials, catalogue);
+        self.load_users(&security.users, catalogue)
+    }
+
+    /// Loads the stored credentials. If the catalogue accepts writes, this also creates `users`. Blocks.
+    pub(crate) fn load_users(&self, users: &bootstrap::Users, catalogue: &Catalogue) -> Result<(), CatalogueError> {
+        let has_logins = self.listeners.iter().any(|listener| listener.sasl.is_some());
+        self.credentials.load(catalogue, has_logins && catalogue.accepts_writes())?;
+        users.apply(&self.credentials, catalogue);
         Ok(())
     }
 

@@ -114,7 +114,7 @@ impl BrokerState {
     }
 
     /// Puts settings in force, also for the topics that say nothing themselves.
-    fn put_in_force(&self, settings: SettingsInForce) {
+    pub(super) fn put_in_force(&self, settings: SettingsInForce) {
         self.spans.apply(settings.config());
         self.settings.put(settings);
         let defaults = self.topic_defaults();
@@ -129,7 +129,7 @@ impl BrokerState {
     }
 
     /// Puts topics in the place of those of the same name, and tells their partitions.
-    fn put_in_service(&self, topics: impl IntoIterator<Item = Arc<Topic>>) {
+    pub(super) fn put_in_service(&self, topics: impl IntoIterator<Item = Arc<Topic>>) {
         let topics: Vec<_> = topics.into_iter().collect();
         self.topics.add(topics.iter().cloned());
         for topic in &topics {

@@ -73,23 +73,34 @@ impl BrokerState {
         let mut leftovers = self.topic_changes.lock();
         let topic = self.topics.by_name(name).ok_or(TopicChangeError::Unknown)?;
         self.catalogue.put_topics([(name.to_owned(), None)])?;
-        self.topics.remove(&[name]);
-        self.shares.forget_deleted_topics();
-        self.groups.topic_deleted(&topic.name);
-        // Whoever waits for the partitions is told before any of the files may fail.
-        topic.partitions.iter().for_each(|partition| partition.delete());
-        leftovers.0.insert(name.to_owned(), self.directories(&topic));
-        let may_be_listed = topic.partitions.iter().any(|one| one.is_offline() || one.offsets().log_end_offset > 0);
-        let is_write_due = may_be_listed && self.stale_checkpoints.lock().add(&topic.name) >= STALE_TOPICS_MAX;
-        let cleared = self.clear_leftovers(&mut leftovers, name);
+        self.discard_topic(&mut leftovers, &topic);
+        Ok(())
+    }
+
+    /// Takes a topic whose tombstone is in effect out of service, and removes its files as far as the disk allows. Blocks.
+    pub(super) fn discard_topic(&self, leftovers: &mut Leftovers, topic: &Topic) {
+        let is_write_due = self.take_out_of_service(leftovers, topic) >= STALE_TOPICS_MAX;
+        let cleared = self.clear_leftovers(leftovers, &topic.name);
         if let Err(error) = cleared.and_then(|()| if is_write_due { self.write_checkpoints() } else { Ok(()) }) {
             tracing::warn!(
-                topic = name,
+                topic = &*topic.name,
                 error = in_words(&error),
                 "cannot remove a deleted topic's files; they are removed before its name is reused, or at the next startup"
             );
         }
-        Ok(())
+    }
+
+    /// Ends a topic's partitions and notes what they leave behind. If the checkpoint files may list the topic, this returns
+    /// the number of deleted topics that they may list, and otherwise 0.
+    pub(super) fn take_out_of_service(&self, leftovers: &mut Leftovers, topic: &Topic) -> usize {
+        self.topics.remove(&[&topic.name]);
+        self.shares.forget_deleted_topics();
+        self.groups.topic_deleted(&topic.name);
+        // Whoever waits for the partitions is told before any of the files may fail.
+        topic.partitions.iter().for_each(|partition| partition.delete());
+        leftovers.0.insert(topic.name.to_string(), self.directories(topic));
+        let may_be_listed = topic.partitions.iter().any(|one| one.is_offline() || one.offsets().log_end_offset > 0);
+        if may_be_listed { self.stale_checkpoints.lock().add(&topic.name) } else { 0 }
     }
 
     /// Clears away what a deleted topic of this name left, if it left anything. Blocks.

@@ -7,6 +7,7 @@ use crate::coordinator::groups::coordinator::OFFSETS_TOPIC;
 use crate::coordinator::share::coordinator::SHARE_STATE_TOPIC;
 use crate::coordinator::transactions::coordinator::TRANSACTIONS_TOPIC;
 use crate::metadata::catalogue::Topic;
+use crate::state::cluster::Phase;
 use crate::state::{BrokerState, TopicChangeError, TopicRefusal, TopicSpec};
 
 /// Pruning frees whole segments, so small ones keep the state topic small.
@@ -16,7 +17,8 @@ impl BrokerState {
     /// Becomes the coordinator of consumer groups. Blocks; must be called within the runtime.
     ///
     /// # Errors
-    /// COORDINATOR_NOT_AVAILABLE when the topic cannot be made; the log says why.
+    /// COORDINATOR_NOT_AVAILABLE when the topic cannot be made; the log says why. NOT_COORDINATOR on a member
+    /// of a replica set that does not serve as the leader.
     pub(crate) fn lead_groups(&self) -> Result<(), ErrorCode> {
         let topic = self.internal_topic(OFFSETS_TOPIC, self.config.offsets_partitions)?;
         self.groups.lead(&topic.partitions);
@@ -52,8 +54,15 @@ impl BrokerState {
     }
 
     fn internal_topic(&self, name: &str, partitions: i32) -> Result<std::sync::Arc<Topic>, ErrorCode> {
+        if self.cluster.as_ref().is_some_and(|cluster| cluster.phase() != Phase::Serving) {
+            return Err(ErrorCode::NotCoordinator);
+        }
         if let Some(topic) = self.topics.by_name(name) {
             return Ok(topic);
+        }
+        // The write would time out, which ends the term.
+        if self.cluster.as_ref().is_some_and(|cluster| cluster.view().commits_blocked()) {
+            return Err(ErrorCode::CoordinatorNotAvailable);
         }
         // Kafka's 100 MiB, or less on a small volume: an active segment is never compacted.
         let segment_bytes = self.topic_defaults().volume.internal_segment_bytes();

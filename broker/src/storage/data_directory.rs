@@ -183,8 +183,7 @@ pub(crate) fn meta_value(meta: &str, key: &str) -> Option<String> {
 
 /// The directory's format, if it is not one that this program knows. A directory that Kafka wrote has none.
 pub(crate) fn unknown_format(meta: &str) -> Option<String> {
-    meta_value(meta, "pillion.format")
-        .filter(|found| !found.parse::<u32>().is_ok_and(|format| format <= MEMBER_FORMAT))
+    meta_value(meta, "pillion.format").filter(|found| !found.parse::<u32>().is_ok_and(|format| format <= MEMBER_FORMAT))
 }
 
 /// Why a `meta.properties` cannot be one that Kafka or pillion wrote; `None` if it can.

@@ -3,11 +3,12 @@
 use super::record::{self, BrokerConfigRecord, ConfigEntry};
 use super::{Catalogue, CatalogueError};
 
-const PREFIX: &str = "broker-config/";
+/// The prefix of their keys.
+pub(crate) const BROKER_CONFIG_PREFIX: &str = "broker-config/";
 
 /// The key of a broker's settings, or of every broker's.
 fn key(node_id: Option<i32>) -> String {
-    node_id.map_or_else(|| PREFIX.to_owned(), |node_id| format!("{PREFIX}{node_id}"))
+    node_id.map_or_else(|| BROKER_CONFIG_PREFIX.to_owned(), |node_id| format!("{BROKER_CONFIG_PREFIX}{node_id}"))
 }
 
 impl Catalogue {
@@ -16,8 +17,7 @@ impl Catalogue {
     /// # Errors
     /// [`CatalogueError`] when the record is not readable.
     pub(crate) fn broker_config(&self, node_id: Option<i32>) -> Result<Vec<(String, String)>, CatalogueError> {
-        let state = self.state.lock();
-        let record = record::read::<BrokerConfigRecord>(state.entries.get(&key(node_id)))?;
+        let record = self.entry::<BrokerConfigRecord>(&key(node_id))?;
         let entries = record.map(|record| record.configs).unwrap_or_default();
         Ok(entries.into_iter().map(|entry| (entry.name, entry.value)).collect())
     }
@@ -35,11 +35,6 @@ impl Catalogue {
         let configs: Vec<_> = entries.map(entry).collect();
         let record = BrokerConfigRecord { configs };
         let value = if record.configs.is_empty() { None } else { Some(record::write(&record)?) };
-        self.state.lock().write([(key(node_id), value)])
-    }
-
-    /// Where the catalogue's log ends. May wait for a change that is being made durable.
-    pub(crate) fn end_offset(&self) -> i64 {
-        self.state.lock().log.next_offset()
+        self.write(vec![(key(node_id), value)])
     }
 }

@@ -1,13 +1,12 @@
 //! Records that other modules keep in the catalogue, each kind under its own key prefix.
 
-use bytes::Bytes;
 use pillion_wire::Message;
 
-use super::{Catalogue, CatalogueError, record};
+use super::{Catalogue, CatalogueError, Change, record};
 
 /// Encoded records of any kind, for [`Catalogue::adopt`].
 #[derive(Default)]
-pub(crate) struct EncodedEntries(pub(super) Vec<(String, Option<Bytes>)>);
+pub(crate) struct EncodedEntries(pub(super) Vec<Change>);
 
 impl EncodedEntries {
     /// Adds records under `prefix`.
@@ -32,12 +31,17 @@ impl Catalogue {
     /// # Errors
     /// [`CatalogueError`] if a record cannot be decoded.
     pub(crate) fn entries<M: Message>(&self, prefix: &str) -> Result<Vec<(String, M)>, CatalogueError> {
-        let state = self.state.lock();
-        let entries = state.entries.range(prefix.to_owned()..);
+        let entries = self.store.entries.lock();
+        let entries = entries.range(prefix.to_owned()..);
         let entries = entries.map_while(|(key, value)| Some((key.strip_prefix(prefix)?.to_owned(), value)));
         entries
             .filter_map(|(key, value)| Some(record::read(Some(value)).transpose()?.map(|record| (key, record))))
             .collect()
+    }
+
+    /// Reads the record of one key.
+    pub(super) fn entry<M: Message>(&self, key: &str) -> Result<Option<M>, CatalogueError> {
+        record::read(self.store.entries.lock().get(key))
     }
 
     /// Stores records under `prefix`, and deletes the keys whose record is `None`. The changes become durable
@@ -53,7 +57,6 @@ impl Catalogue {
         let changes = changes
             .into_iter()
             .map(|(key, value)| Ok((format!("{prefix}{key}"), value.as_ref().map(record::write).transpose()?)));
-        let changes = changes.collect::<Result<Vec<_>, CatalogueError>>()?;
-        self.state.lock().write(changes)
+        self.write(changes.collect::<Result<_, CatalogueError>>()?)
     }
 }

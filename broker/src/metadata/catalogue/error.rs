@@ -33,3 +33,23 @@ pub enum CatalogueError {
     #[error("a catalogue record cannot be encoded")]
     Encode(#[from] EncodeError),
 }
+
+/// Why a member of a replica set did not commit a change. It is the source of a [`LogError::Io`].
+#[derive(Debug, Error)]
+pub(super) enum NotCommitted {
+    #[error("this member is not the leader of its replica set. Retry the request")]
+    NotLeader,
+    #[error("the leader's term ended before the change was committed, and it may still take effect. Retry the request")]
+    OutcomeUnknown,
+}
+
+impl CatalogueError {
+    /// Whether the member does not serve as the leader, or its term ended before the change was committed.
+    pub(crate) fn is_not_leader(&self) -> bool {
+        match self {
+            Self::Shared(error) => error.is_not_leader(),
+            Self::Log(LogError::Io { source, .. }) => source.get_ref().is_some_and(|cause| cause.is::<NotCommitted>()),
+            _ => false,
+        }
+    }
+}

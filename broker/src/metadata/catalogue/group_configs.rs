@@ -72,6 +72,23 @@ impl GroupConfigs {
         Ok(())
     }
 
+    /// Reads the settings under those of `keys` that are a group's again.
+    ///
+    /// # Errors
+    /// [`CatalogueError`] if a record cannot be decoded.
+    pub(crate) fn reload(
+        &self,
+        catalogue: &Catalogue,
+        broker: &BrokerConfig,
+        keys: &[String],
+    ) -> Result<(), CatalogueError> {
+        for (key, group_id) in keys.iter().filter_map(|key| Some((key, key.strip_prefix(PREFIX)?))) {
+            let configs = catalogue.entry::<GroupConfigRecord>(key)?.into_iter().flat_map(|record| record.configs);
+            self.insert(group_id, GroupConfig::load(configs.map(|entry| (entry.name, entry.value)), broker));
+        }
+        Ok(())
+    }
+
     /// The effective settings of a group.
     pub(crate) fn get(&self, group_id: &str) -> Arc<GroupConfig> {
         Arc::clone(self.groups.read().get(group_id).map_or(&self.defaults, |(config, _)| config))

@@ -2,37 +2,45 @@
 //!
 //! Every change is a record, synced before anyone sees its effect, and replayed at start. The latest record of a key
 //! counts; a null value takes the key away. Keys are text: `topic/NAME`, `broker-config/NODE`, `leader-epoch`,
-//! `producer-ids`.
+//! `producer-ids`. In a replica set, a record takes effect only once it is committed.
 
+mod applied;
 mod broker_configs;
 mod entries;
 mod error;
 mod group_configs;
 mod record;
+mod replica;
+mod store;
 #[cfg(test)]
 mod tests;
 mod topics;
 
-use std::collections::BTreeMap;
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use parking_lot::Mutex;
-use pillion_wire::records::{BatchBuilder, BatchHeader, Compression, Record, read_batch};
 use uuid::Uuid;
 
+pub(crate) use applied::Applied;
+pub(crate) use broker_configs::BROKER_CONFIG_PREFIX;
 pub(crate) use entries::EncodedEntries;
 pub use error::CatalogueError;
 pub(crate) use group_configs::{GroupConfigChangeError, GroupConfigs};
 pub(crate) use record::{ConfigEntry, TopicRecord};
 use record::{LeaderEpochRecord, ProducerIdsRecord};
+use replica::CatalogueReplica;
+pub(crate) use replica::CatalogueRole;
+use store::{Change, Entries, Store};
 pub(crate) use topics::{Topic, TopicUsage, Topics, TopicsSnapshot};
 
 use crate::storage::disk::OpenFiles;
 use crate::storage::log::compaction::CompactionError;
-use crate::storage::log::{CleanedGroup, Log, LogConfig, LogError, Opening, ReadFrom};
 pub(crate) use crate::storage::names::CATALOGUE_DIRECTORY as DIRECTORY;
+
+/// The catalogue's topic id between the members of a replica set. Its only partition is 0.
+pub(crate) const CATALOGUE_ID: Uuid = Uuid::nil();
 
 const LEADER_EPOCH_KEY: &str = "leader-epoch";
 const PRODUCER_IDS_KEY: &str = "producer-ids";
@@ -42,54 +50,31 @@ const PRODUCER_IDS_BLOCK: i64 = 1_000;
 
 /// The catalogue's log and what it says.
 pub(crate) struct Catalogue {
-    state: Mutex<State>,
-}
-
-struct State {
-    log: Log,
-    entries: BTreeMap<String, Bytes>,
-    leader_epoch: i32,
-    next_producer_id: i64,
-    /// End of the block of producer ids that is durable.
-    producer_ids_end: i64,
-    /// A sync failed: no later one makes up for it, so nothing more is written before the next start.
-    offline: bool,
+    store: Arc<Store>,
+    /// The ids of the durable block that have not been given out.
+    producer_ids: Mutex<Range<i64>>,
+    /// `None` on a single node.
+    replica: Option<Arc<CatalogueReplica>>,
 }
 
 impl Catalogue {
-    /// Opens and replays the catalogue in a data directory. Blocks.
+    /// Opens and replays the catalogue of a single node. Blocks.
     ///
     /// # Errors
     /// [`CatalogueError`] when it cannot be read, or was written by a newer version.
     pub(crate) fn open(files: &Arc<OpenFiles>, data: &Path, clean: bool) -> Result<Self, CatalogueError> {
-        let opening = Opening {
-            clean,
-            recovery_point: 0,
-            is_known: false,
-            log_start_offset: 0,
-            cleaned_to: None,
-            now_ms: crate::clock::now_ms(),
-        };
-        let log = Log::open(Arc::clone(files), &data.join(DIRECTORY), Uuid::nil(), Arc::new(log_config()), opening)?;
-        // Each batch is synced before the next is written: whole ones behind a bad one are no crash's doing.
-        let listed = files.disk().list(log.directory());
-        let listed = listed.map_err(|source| LogError::Io { path: log.directory().to_owned(), source })?;
-        if let Some(aside) = listed.into_iter().find(|entry| entry.name.ends_with(".log.quarantined")) {
-            return Err(CatalogueError::Damaged(aside.path));
-        }
-        let entries = replay(&log)?;
-        let leader_epoch = record::read::<LeaderEpochRecord>(entries.get(LEADER_EPOCH_KEY))?;
-        let producer_ids = record::read::<ProducerIdsRecord>(entries.get(PRODUCER_IDS_KEY))?;
-        let next_producer_id = producer_ids.map_or_else(first_producer_id, |record| record.next_producer_id);
-        let state = State {
-            log,
-            entries,
-            leader_epoch: leader_epoch.map_or(0, |record| record.leader_epoch),
-            next_producer_id,
-            producer_ids_end: next_producer_id,
-            offline: false,
-        };
-        Ok(Self { state: Mutex::new(state) })
+        let store = Store::open(files, data, clean)?;
+        applied::leave_replica_set(&store)?;
+        let entries = store.replay(i64::MAX)?;
+        let Counters { leader_epoch, next_producer_id } = Counters::of(&entries)?;
+        store.set_leader_epoch(leader_epoch);
+        *store.entries.lock() = entries;
+        Ok(Self::new(Arc::new(store), next_producer_id, None))
+    }
+
+    fn new(store: Arc<Store>, next_producer_id: Option<i64>, replica: Option<Arc<CatalogueReplica>>) -> Self {
+        let next_producer_id = next_producer_id.unwrap_or_else(first_producer_id);
+        Self { store, producer_ids: Mutex::new(next_producer_id..next_producer_id), replica }
     }
 
     /// The topics it holds, with their names.
@@ -102,7 +87,12 @@ impl Catalogue {
 
     /// Whether nothing was ever written to it: the data directory is new, or another program's.
     pub(crate) fn is_new(&self) -> bool {
-        self.state.lock().log.next_offset() == 0
+        self.end_offset() == 0 && self.store.entries.lock().is_empty()
+    }
+
+    /// The offset at which its log ends.
+    pub(crate) fn end_offset(&self) -> i64 {
+        self.store.end_offset()
     }
 
     /// The epoch to write in. After an unclean stop it is a new one, durable before this returns: a consumer that
@@ -111,14 +101,12 @@ impl Catalogue {
     /// # Errors
     /// [`CatalogueError`] when it cannot be written.
     pub(crate) fn begin_leader_epoch(&self, clean: bool) -> Result<i32, CatalogueError> {
-        let mut state = self.state.lock();
-        let is_new = state.log.next_offset() == 0;
-        if !clean && !is_new {
-            let leader_epoch = state.leader_epoch + 1;
-            state.write([(LEADER_EPOCH_KEY.to_owned(), Some(record::write(&LeaderEpochRecord { leader_epoch })?))])?;
-            state.leader_epoch = leader_epoch;
+        if !clean && !self.is_new() {
+            let leader_epoch = self.store.leader_epoch() + 1;
+            self.write(Counters { leader_epoch, next_producer_id: None }.changes()?)?;
+            self.store.set_leader_epoch(leader_epoch);
         }
-        Ok(state.leader_epoch)
+        Ok(self.store.leader_epoch())
     }
 
     /// Makes topics and records given as null for deletion durable, all or none. Blocks.
@@ -129,12 +117,7 @@ impl Catalogue {
         &self,
         topics: impl IntoIterator<Item = (String, Option<TopicRecord>)>,
     ) -> Result<(), CatalogueError> {
-        let changes = topics.into_iter().map(|(name, topic)| {
-            let value = topic.map(|topic| record::write(&topic)).transpose()?;
-            Ok((format!("{TOPIC_PREFIX}{name}"), value))
-        });
-        let changes = changes.collect::<Result<Vec<_>, CatalogueError>>()?;
-        self.state.lock().write(changes)
+        self.put_entries(TOPIC_PREFIX, topics)
     }
 
     /// Takes over what another program kept in the data directory, as one durable batch, all or nothing. The epoch
@@ -145,24 +128,17 @@ impl Catalogue {
     pub(crate) fn adopt(
         &self,
         topics: impl IntoIterator<Item = (String, TopicRecord)>,
-        others: EncodedEntries,
+        mut others: EncodedEntries,
         leader_epoch: i32,
         next_producer_id: i64,
     ) -> Result<(), CatalogueError> {
         let next_producer_id = first_producer_id().max(next_producer_id);
-        let mut changes = vec![
-            (LEADER_EPOCH_KEY.to_owned(), Some(record::write(&LeaderEpochRecord { leader_epoch })?)),
-            (PRODUCER_IDS_KEY.to_owned(), Some(record::write(&ProducerIdsRecord { next_producer_id })?)),
-        ];
+        let mut changes = Counters { leader_epoch, next_producer_id: Some(next_producer_id) }.changes()?;
+        others.add(TOPIC_PREFIX, topics)?;
         changes.extend(others.0);
-        for (name, topic) in topics {
-            changes.push((format!("{TOPIC_PREFIX}{name}"), Some(record::write(&topic)?)));
-        }
-        let mut state = self.state.lock();
-        state.write(changes)?;
-        state.leader_epoch = leader_epoch;
-        state.next_producer_id = next_producer_id;
-        state.producer_ids_end = next_producer_id;
+        self.write(changes)?;
+        self.store.set_leader_epoch(leader_epoch);
+        *self.producer_ids.lock() = next_producer_id..next_producer_id;
         Ok(())
     }
 
@@ -171,16 +147,39 @@ impl Catalogue {
     /// # Errors
     /// [`CatalogueError`] when the next block cannot be made durable.
     pub(crate) fn next_producer_id(&self) -> Result<i64, CatalogueError> {
-        let mut state = self.state.lock();
-        if state.next_producer_id == state.producer_ids_end {
-            let next_producer_id = state.producer_ids_end + PRODUCER_IDS_BLOCK;
-            let value = record::write(&ProducerIdsRecord { next_producer_id })?;
-            state.write([(PRODUCER_IDS_KEY.to_owned(), Some(value))])?;
-            state.producer_ids_end = next_producer_id;
+        let mut ids = self.producer_ids.lock();
+        if ids.is_empty() {
+            let next_producer_id = ids.end + PRODUCER_IDS_BLOCK;
+            self.put_entries(PRODUCER_IDS_KEY, [(String::new(), Some(ProducerIdsRecord { next_producer_id }))])?;
+            ids.end = next_producer_id;
         }
-        let id = state.next_producer_id;
-        state.next_producer_id += 1;
-        Ok(id)
+        ids.start += 1;
+        Ok(ids.start - 1)
+    }
+
+    /// As [`Catalogue::next_producer_id`], if the current block has an id left. It does not wait for a write.
+    pub(crate) fn reserved_producer_id(&self) -> Option<i64> {
+        self.producer_ids.try_lock_for(std::time::Duration::from_millis(1))?.next()
+    }
+
+    /// Whether changes can be written: on a single node, and on a leader that serves or drains.
+    pub(crate) fn accepts_writes(&self) -> bool {
+        self.replica.as_ref().is_none_or(|replica| replica.check_leads().is_ok())
+    }
+
+    /// Makes one batch of changes durable, or committed in a replica set, and then effective. Blocks.
+    fn write(&self, changes: Vec<Change>) -> Result<(), CatalogueError> {
+        // A batch without records would end the log for whoever reads it back.
+        if changes.is_empty() {
+            return Ok(());
+        }
+        let _writing = self.store.writing.lock();
+        match &self.replica {
+            Some(replica) => replica.commit(&changes)?,
+            None => self.store.append_and_sync(&changes)?,
+        }
+        store::apply(&mut self.store.entries.lock(), changes);
+        Ok(())
     }
 
     /// Compacts the log when it is time to. Blocks; changes wait meanwhile, for the log is small.
@@ -188,22 +187,8 @@ impl Catalogue {
     /// # Errors
     /// [`CompactionError`]; the log is whole all the same.
     pub(crate) fn compact(&self, dedupe_buffer_bytes: usize) -> Result<(), CompactionError> {
-        let mut state = self.state.lock();
-        let failed = |error: LogError| CompactionError::Write { source: std::io::Error::other(error) };
-        if state.offline {
-            return Ok(());
-        }
-        let log = &mut state.log;
-        let now_ms = crate::clock::now_ms();
-        log.save_epochs().map_err(failed)?;
-        log.remove_due(now_ms).map_err(|source| CompactionError::Write { source })?;
-        // No checkpoint file speaks of this log: a start reads all of it, and expects what compaction leaves.
-        log.recovery_point_written(log.recovery_point());
-        let Some(round) = log.begin_round(log.next_offset(), now_ms) else { return Ok(()) };
-        let mut swap_in = |group: &CleanedGroup| log.swap_in(group, now_ms).map_err(failed);
-        let (end, _) = round.run(dedupe_buffer_bytes, &|| true, &mut swap_in)?;
-        log.cleaned_to(end);
-        Ok(())
+        let _writing = self.store.writing.lock();
+        self.store.compact(self.replica.as_ref().map(|replica| replica.cleanable_below()), dedupe_buffer_bytes)
     }
 
     /// Trims and syncs the log for a clean stop. Blocks.
@@ -211,11 +196,53 @@ impl Catalogue {
     /// # Errors
     /// [`CatalogueError`] when it cannot be written.
     pub(crate) fn close(&self) -> Result<(), CatalogueError> {
-        let mut state = self.state.lock();
-        if state.offline {
-            return Err(CatalogueError::Offline);
+        let _writing = self.store.writing.lock();
+        Ok(self.store.log()?.close()?)
+    }
+}
+
+/// The entries that must never go back.
+#[derive(Debug, Clone, Copy)]
+struct Counters {
+    leader_epoch: i32,
+    /// The first id that was never in a block.
+    next_producer_id: Option<i64>,
+}
+
+impl Counters {
+    /// The producer ids that each epoch of a replica set skips. An unclean election may lose the records of blocks whose
+    /// ids are still in use.
+    const PRODUCER_IDS_PER_EPOCH: i64 = 1 << 20;
+
+    fn of(entries: &Entries) -> Result<Self, CatalogueError> {
+        let leader_epoch = record::read::<LeaderEpochRecord>(entries.get(LEADER_EPOCH_KEY))?;
+        let producer_ids = record::read::<ProducerIdsRecord>(entries.get(PRODUCER_IDS_KEY))?;
+        Ok(Self {
+            leader_epoch: leader_epoch.map_or(0, |record| record.leader_epoch),
+            next_producer_id: producer_ids.map(|record| record.next_producer_id),
+        })
+    }
+
+    fn max(self, other: Self) -> Self {
+        Self {
+            leader_epoch: self.leader_epoch.max(other.leader_epoch),
+            next_producer_id: self.next_producer_id.max(other.next_producer_id),
         }
-        Ok(state.log.close()?)
+    }
+
+    /// The counters at the start of a later epoch.
+    fn in_epoch(self, leader_epoch: i32) -> Self {
+        let skipped = i64::from(leader_epoch - self.leader_epoch) * Self::PRODUCER_IDS_PER_EPOCH;
+        Self { leader_epoch, next_producer_id: self.next_producer_id.map(|id| id + skipped) }
+    }
+
+    fn changes(self) -> Result<Vec<Change>, CatalogueError> {
+        let Self { leader_epoch, next_producer_id } = self;
+        let mut changes = EncodedEntries::default();
+        changes.add(LEADER_EPOCH_KEY, [(String::new(), LeaderEpochRecord { leader_epoch })])?;
+        let producer_ids = next_producer_id.map(|next_producer_id| ProducerIdsRecord { next_producer_id });
+        changes.add(PRODUCER_IDS_KEY, producer_ids.map(|record| (String::new(), record)))?;
+        Ok(changes.0)
     }
 }
 
@@ -225,77 +252,4 @@ impl Catalogue {
 /// numbers as fractions are exact.
 fn first_producer_id() -> i64 {
     1 << 52 | i64::from(rand::random::<u32>()) << 20
-}
-
-/// Settings of the catalogue's own log, compiled in: they must be known before anything can be read.
-fn log_config() -> LogConfig {
-    LogConfig {
-        segment_bytes: 1 << 20,
-        grow_ahead_bytes: 64 * 1024,
-        delete: false,
-        compact: true,
-        ..LogConfig::default()
-    }
-}
-
-impl State {
-    /// Appends one batch of changes and syncs it, then takes it in.
-    fn write(&mut self, changes: impl IntoIterator<Item = (String, Option<Bytes>)>) -> Result<(), CatalogueError> {
-        let changes: Vec<_> = changes.into_iter().collect();
-        // A batch without records would end the log for whoever reads it back.
-        if changes.is_empty() {
-            return Ok(());
-        }
-        let mut builder = BatchBuilder::new(Compression::None);
-        let timestamp = crate::clock::now_ms();
-        for (key, value) in &changes {
-            let key = Some(Bytes::from(key.clone()));
-            builder.push(&Record { timestamp, key, value: value.clone(), ..Record::default() });
-        }
-        if self.offline {
-            return Err(CatalogueError::Offline);
-        }
-        let batch = builder.build(None)?;
-        let header = BatchHeader::parse(&batch)?;
-        let durable_end = self.log.next_offset();
-        self.log.append(&batch, header, self.leader_epoch, timestamp)?;
-        if let Err(error) = self.log.sync() {
-            self.offline = true;
-            if let Err(error) = self.log.mark_sync_failed(durable_end) {
-                tracing::error!(%error, "cannot record the catalogue's last durable offset");
-            }
-            return Err(error.into());
-        }
-        for (key, value) in changes {
-            apply(&mut self.entries, key, value);
-        }
-        Ok(())
-    }
-}
-
-fn apply(entries: &mut BTreeMap<String, Bytes>, key: String, value: Option<Bytes>) {
-    match value {
-        Some(value) => entries.insert(key, value),
-        None => entries.remove(&key),
-    };
-}
-
-/// The latest value of every key.
-fn replay(log: &Log) -> Result<BTreeMap<String, Bytes>, CatalogueError> {
-    let mut entries = BTreeMap::new();
-    let mut offset = log.log_start_offset();
-    while let Some(slice) = log.segments().read(offset, log.end(), 1, ReadFrom::Disk)? {
-        let mut batch = vec![0; slice.length];
-        let read = slice.file.read_at(slice.position, &mut batch);
-        read.map_err(|source| LogError::Io { path: DIRECTORY.into(), source })?;
-        let (header, records) = read_batch(&Bytes::from(batch))?;
-        for record in records {
-            let key = record.key.unwrap_or_default();
-            // A copy, because a slice would keep its whole batch in memory.
-            let value = record.value.map(|value| Bytes::copy_from_slice(&value));
-            apply(&mut entries, String::from_utf8_lossy(&key).into_owned(), value);
-        }
-        offset = header.next_offset();
-    }
-    Ok(entries)
 }

@@ -133,7 +133,7 @@ fn it_is_compacted_though_the_broker_is_never_stopped_cleanly() {
             catalogue.put_topics(topics).expect("puts");
         }
         catalogue.compact(1 << 20).expect("compacts");
-        let bytes = catalogue.state.lock().log.size();
+        let bytes = catalogue.store.log().expect("online").size();
         assert!(bytes < 3 << 20, "{bytes} bytes are left");
         disk.crash(seed);
         let topics = open(&disk, false).topics().expect("reads");

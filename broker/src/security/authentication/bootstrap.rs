@@ -57,9 +57,11 @@ impl Users {
     }
 
     /// Applies the entries that are new or changed. A failure is logged, because the broker must start on a full disk.
-    /// Blocks.
+    /// In a replica set, only the serving leader applies them. Blocks.
     pub(crate) fn apply(&self, credentials: &Credentials, catalogue: &Catalogue) {
-        if let Err(error) = self.try_apply(credentials, catalogue) {
+        if catalogue.accepts_writes()
+            && let Err(error) = self.try_apply(credentials, catalogue)
+        {
             tracing::error!(%error, "cannot store the users of sasl.scram.users; they are applied at the next start");
         }
     }

@@ -14,6 +14,8 @@ use ring::hmac;
 use super::scram::{ITERATIONS_MIN, ScramMechanism};
 use crate::metadata::catalogue::{Catalogue, CatalogueError};
 
+/// The prefix of all keys in the catalogue that concern SCRAM.
+pub(crate) const SCRAM_KEYS: &str = "scram";
 /// The prefix of the credentials' keys in the catalogue.
 pub(crate) const PREFIX: &str = "scram/";
 const SECRET_KEY: &str = "scram-secret";
@@ -63,39 +65,80 @@ type Entries = BTreeMap<[u8; 32], (String, CredentialRecord)>;
 
 /// All SCRAM credentials.
 pub(crate) struct Credentials {
-    /// Keys the digests of user names.
-    secret: hmac::Key,
-    /// Ordered by the digest of the name, so that an unknown user has a stable neighbour for its decoy to imitate.
-    entries: RwLock<[Entries; 2]>,
+    table: RwLock<Table>,
     /// The memory in use. The lock is held during a change.
     bytes: Mutex<usize>,
     bytes_max: usize,
 }
 
+struct Table {
+    /// Keys the digests of user names.
+    secret: hmac::Key,
+    /// Ordered by the digest of the name, so that an unknown user has a stable neighbour for its decoy to imitate.
+    entries: [Entries; 2],
+}
+
 impl Credentials {
     pub(super) fn new(bytes_max: usize) -> Self {
-        let secret = hmac::Key::new(hmac::HMAC_SHA256, &rand::random::<[u8; 32]>());
-        Self { secret, entries: RwLock::default(), bytes: Mutex::new(0), bytes_max }
+        Self { table: RwLock::new(Table::new(&rand::random::<[u8; 32]>())), bytes: Mutex::new(0), bytes_max }
     }
 
-    /// Loads the stored credentials. If clients can log in with SASL, this also stores the decoys' secret. Blocks.
-    pub(crate) fn load(&mut self, catalogue: &Catalogue, has_logins: bool) -> Result<(), CatalogueError> {
+    /// Replaces the credentials with the stored ones. With `stores_secret`, this also stores the decoys' secret if there
+    /// is none. Blocks.
+    pub(crate) fn load(&self, catalogue: &Catalogue, stores_secret: bool) -> Result<(), CatalogueError> {
+        let mut bytes = self.bytes.lock();
         let stored = catalogue.entries::<SecretRecord>(SECRET_KEY)?.pop().map(|(_, record)| record);
         let record = stored.unwrap_or_else(|| {
             let record = SecretRecord { secret: Bytes::copy_from_slice(&rand::random::<[u8; 32]>()) };
             // The broker must start on a full disk. The decoys then change at the next start.
-            if has_logins && let Err(error) = catalogue.put_entries(SECRET_KEY, [(String::new(), Some(record.clone()))])
+            if stores_secret
+                && let Err(error) = catalogue.put_entries(SECRET_KEY, [(String::new(), Some(record.clone()))])
             {
                 tracing::warn!(%error, "cannot store the secret that hides which SCRAM users exist");
             }
             record
         });
-        self.secret = hmac::Key::new(hmac::HMAC_SHA256, &record.secret);
+        let (mut table, mut table_bytes) = (Table::new(&record.secret), 0);
         for mechanism in ScramMechanism::ALL {
-            let stored = catalogue.entries(&format!("{PREFIX}{}", key(mechanism, "")))?;
-            self.edit().remember(stored.into_iter().map(|(user, record)| (mechanism, user, Some(record))));
+            for (user, record) in catalogue.entries(&format!("{PREFIX}{}", key(mechanism, "")))? {
+                table.apply((mechanism, user, Some(record)), &mut table_bytes);
+            }
         }
+        *bytes = table_bytes;
+        let _old = std::mem::replace(&mut *self.table.write(), table);
         Ok(())
+    }
+
+    /// The iteration count of a user's credential, if there is one.
+    pub(crate) fn iterations(&self, mechanism: ScramMechanism, user: &str) -> Option<i32> {
+        let table = self.table.read();
+        table.entries[index(mechanism)].get(&table.digest(mechanism, user)).map(|(_, record)| record.iterations)
+    }
+
+    /// The names of all users, once for each of their credentials.
+    pub(crate) fn users(&self) -> Vec<String> {
+        self.table.read().entries.iter().flat_map(BTreeMap::values).map(|(user, _)| user.clone()).collect()
+    }
+
+    /// The user's credential, or a decoy that no password matches.
+    pub(super) fn for_login(&self, mechanism: ScramMechanism, user: &str) -> CredentialRecord {
+        let table = self.table.read();
+        let (digest, entries) = (table.digest(mechanism, user), &table.entries[index(mechanism)]);
+        let neighbour = entries.range(digest..).next().or_else(|| entries.first_key_value());
+        // Built in either case, so that both take the same time.
+        let decoy = table.decoy(mechanism, &digest, neighbour.map(|(_, (_, record))| record));
+        neighbour.filter(|(found, _)| **found == digest).map_or(decoy, |(_, (_, record))| record.clone())
+    }
+
+    /// Begins a change. This blocks while another one is being written.
+    pub(crate) fn edit(&self) -> Edit<'_> {
+        Edit { credentials: self, bytes: self.bytes.lock(), admitted_bytes: 0 }
+    }
+}
+
+impl Table {
+    fn new(secret: &[u8]) -> Self {
+        Self { secret: hmac::Key::new(hmac::HMAC_SHA256, secret), entries: Default::default() }
     }
 
     fn digest(&self, mechanism: ScramMechanism, user: &str) -> [u8; 32] {
@@ -104,26 +147,16 @@ impl Credentials {
         digest
     }
 
-    /// The iteration count of a user's credential, if there is one.
-    pub(crate) fn iterations(&self, mechanism: ScramMechanism, user: &str) -> Option<i32> {
-        let digest = self.digest(mechanism, user);
-        self.entries.read()[index(mechanism)].get(&digest).map(|(_, record)| record.iterations)
-    }
-
-    /// The names of all users, once for each of their credentials.
-    pub(crate) fn users(&self) -> Vec<String> {
-        self.entries.read().iter().flat_map(BTreeMap::values).map(|(user, _)| user.clone()).collect()
-    }
-
-    /// The user's credential, or a decoy that no password matches.
-    pub(super) fn for_login(&self, mechanism: ScramMechanism, user: &str) -> CredentialRecord {
-        let digest = self.digest(mechanism, user);
-        let entries = self.entries.read();
-        let entries = &entries[index(mechanism)];
-        let neighbour = entries.range(digest..).next().or_else(|| entries.first_key_value());
-        // Built in either case, so that both take the same time.
-        let decoy = self.decoy(mechanism, &digest, neighbour.map(|(_, (_, record))| record));
-        neighbour.filter(|(found, _)| **found == digest).map_or(decoy, |(_, (_, record))| record.clone())
+    /// Applies a change, and adjusts `bytes` by its memory.
+    fn apply(&mut self, (mechanism, user, record): Change, bytes: &mut usize) {
+        let digest = self.digest(mechanism, &user);
+        *bytes += record.as_ref().map_or(0, |record| memory(&user, record));
+        let entries = &mut self.entries[index(mechanism)];
+        let previous = match record {
+            Some(record) => entries.insert(digest, (user, record)),
+            None => entries.remove(&digest),
+        };
+        *bytes -= previous.map_or(0, |(user, record)| memory(&user, &record));
     }
 
     fn decoy(
@@ -143,11 +176,6 @@ impl Credentials {
             salt.iter_mut().for_each(|byte| *byte = BASE_36[usize::from(*byte) % BASE_36.len()]);
         }
         mechanism.credential(&rand::random::<[u8; 32]>(), &salt, model.map_or(ITERATIONS_MIN, |model| model.iterations))
-    }
-
-    /// Begins a change. This blocks while another one is being written.
-    pub(crate) fn edit(&self) -> Edit<'_> {
-        Edit { credentials: self, bytes: self.bytes.lock(), admitted_bytes: 0 }
     }
 }
 
@@ -191,15 +219,8 @@ impl Edit<'_> {
     }
 
     pub(super) fn remember(&mut self, changes: impl IntoIterator<Item = Change>) {
-        for (mechanism, user, record) in changes {
-            let digest = self.credentials.digest(mechanism, &user);
-            *self.bytes += record.as_ref().map_or(0, |record| memory(&user, record));
-            let entries = &mut self.credentials.entries.write()[index(mechanism)];
-            let previous = match record {
-                Some(record) => entries.insert(digest, (user, record)),
-                None => entries.remove(&digest),
-            };
-            *self.bytes -= previous.map_or(0, |(user, record)| memory(&user, &record));
+        for change in changes {
+            self.credentials.table.write().apply(change, &mut self.bytes);
         }
     }
 }
