@@ -166,8 +166,9 @@ impl BrokerState {
         let group_configs = Arc::new(GroupConfigs::new(&config, memory.stored.clone()));
         let cluster =
             Arc::new(BrokerCluster { topics: Arc::clone(&topics), group_configs: Arc::clone(&group_configs) });
-        let groups =
-            Arc::new(GroupCoordinator::new(GroupLimits { memory: memory.clone(), cluster, ..(&config).into() }));
+        let is_replicated = partitions.replication.is_some();
+        let group_limits = GroupLimits { memory: memory.clone(), cluster, is_replicated, ..(&config).into() };
+        let groups = Arc::new(GroupCoordinator::new(group_limits));
         let shares = ShareCoordinator::new(&config, Arc::clone(&group_configs), Arc::clone(&topics), memory.clone());
         let transaction_limits = TransactionLimits { memory, ..(&config).into() };
         let (for_markers, of_offsets) = (Arc::clone(&topics), Arc::clone(&groups));
@@ -296,8 +297,8 @@ impl BrokerState {
         if !self.partitions.space.start_is_pending() {
             return Ok(());
         }
-        // After a clean stop the stored epoch is kept, so this only reads it.
-        if self.catalogue.begin_leader_epoch(true)? < self.leader_epoch() {
+        // After a clean stop the stored epoch is kept, so this only reads it. A member's epoch is stored with its term.
+        if self.partitions.replication.is_none() && self.catalogue.begin_leader_epoch(true)? < self.leader_epoch() {
             self.catalogue.begin_leader_epoch(false)?;
         }
         self.write_checkpoints()?;

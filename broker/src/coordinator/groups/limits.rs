@@ -66,6 +66,8 @@ pub(crate) struct GroupLimits {
     pub(crate) modern: ConsumerGroupSettings,
     /// The topics and group configs.
     pub(crate) cluster: Arc<dyn Cluster>,
+    /// Whether the broker is a member of a replica set, where topics are also deleted while no coordinator runs.
+    pub(crate) is_replicated: bool,
 }
 
 impl GroupLimits {
@@ -104,6 +106,7 @@ impl From<&BrokerConfig> for GroupLimits {
             memory: CoordinatorMemory::default(),
             modern: config.consumer_groups.clone(),
             cluster: Arc::new(BrokerCluster::default()),
+            is_replicated: false,
         }
     }
 }

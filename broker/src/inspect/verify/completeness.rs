@@ -10,11 +10,11 @@ use super::super::segment::content_limits;
 use super::super::{InspectError, Piece, Record, Segment, entries, file_name, small_file};
 use super::data_directory::DataDirectory;
 use super::{Report, partition_directory};
-use crate::metadata::catalogue::{self, TopicRecord};
+use crate::metadata::catalogue::{self, Applied, TopicRecord};
 use crate::server::kafka_directory::METADATA_DIRECTORY;
 use crate::storage::data_directory::{META, meta_damage, meta_value, unknown_format};
 use crate::storage::log::format::names::{self, Kind, Suffix};
-use crate::storage::names::partition_of;
+use crate::storage::names::{APPLIED_CATALOGUE, partition_of};
 
 const RESTORE: &str = "copy the data directory again, or restore this part of it from a backup";
 
@@ -29,7 +29,8 @@ pub(super) fn verify(
     report: &mut Report,
 ) -> Result<(), InspectError> {
     let catalogue = directory.join(catalogue::DIRECTORY);
-    let has_catalogue = !segments(&catalogue)?.is_empty();
+    let is_being_copied = is_being_copied(directory, report)?;
+    let has_catalogue = is_being_copied || !segments(&catalogue)?.is_empty();
     let stored = known.stored_partitions();
     let is_kafkas = check_meta(directory, has_catalogue || !stored.is_empty(), report)?;
     let folders =
@@ -49,7 +50,7 @@ pub(super) fn verify(
         .filter(|(.., folder)| segments(folder).is_ok_and(|segments| segments.is_empty()))
         .collect();
     // Read last: a running broker records a topic before it creates or deletes the folders.
-    let topics = if has_catalogue { read_topics(&catalogue, report)? } else { None };
+    let topics = if has_catalogue && !is_being_copied { read_topics(&catalogue, report)? } else { None };
     let count = |topic: &str| topics.as_ref().map_or(Some(Some(i32::MAX)), |topics| topics.get(topic).copied());
     for (.., point, folder) in missing.iter().filter(|(topic, index, ..)| count(topic).flatten() > Some(*index)) {
         damage(
@@ -72,6 +73,18 @@ pub(super) fn verify(
         }
     }
     Ok(())
+}
+
+/// Checks a replica set member's record of its applied catalogue. Returns whether the member is copying the catalogue
+/// again, whose log then does not list all topics.
+fn is_being_copied(directory: &Path, report: &mut Report) -> Result<bool, InspectError> {
+    let path = directory.join(APPLIED_CATALOGUE);
+    let applied = small_file::read_if_there(&path)?.map(Applied::decode);
+    if matches!(applied, Some(Err(_))) {
+        let advice = "if another member is in sync, empty the data directory; otherwise restore it from a backup";
+        damage(&path, "the file is damaged", advice, report);
+    }
+    Ok(matches!(applied, Some(Ok(Applied::Snapshot(_)))))
 }
 
 /// Checks `meta.properties`. Returns whether only Kafka has written it; `None` if it is missing.

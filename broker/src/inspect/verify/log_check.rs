@@ -49,7 +49,8 @@ impl LogCheck {
         let epochs = small_file::read_text(&directory.join("leader-epoch-checkpoint")).unwrap_or_default();
         Self {
             directory: directory.to_owned(),
-            is_compacted: known.cleaned_to.is_some(),
+            // A member of a replica set may have copied its leader's gaps.
+            is_compacted: known.cleaned_to.is_some() || directory.join(CLEANED_OFFSET).exists(),
             known,
             epochs: leader_epoch_checkpoint::decode(&epochs).unwrap_or_default(),
             last_epoch: -1,

@@ -71,6 +71,9 @@ impl GroupShard {
     pub(crate) fn loaded(&mut self, now: Moment, actions: &mut Vec<Action>) {
         let group_ids: Vec<Arc<str>> = self.groups.keys().cloned().collect();
         for group_id in group_ids {
+            if self.limits.is_replicated {
+                self.forget_deleted_topics(&group_id, actions);
+            }
             if self.with_modern(&group_id, now, actions, ModernGroup::loaded).is_none() {
                 self.with_group(&group_id, now, actions, Group::loaded);
             }

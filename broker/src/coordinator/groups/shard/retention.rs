@@ -35,6 +35,27 @@ impl GroupShard {
         }
     }
 
+    /// Deletes a group's offsets of topics that no longer exist, even if another topic has the name by now. An earlier
+    /// leader may have committed a topic's deletion but not that of its offsets.
+    pub(super) fn forget_deleted_topics(&mut self, group_id: &Arc<str>, actions: &mut Vec<Action>) {
+        let mut records = Vec::new();
+        for (topic, partitions) in self.offsets.of_group(group_id) {
+            let current = self.limits.cluster.topic(topic).map(|topic| topic.id);
+            for (partition, placed) in partitions {
+                let id = placed.committed.topic_id;
+                // A tombstone would also delete an open transaction's offset, which may be the new topic's.
+                let is_replaced = |current| !id.is_nil() && id != current && !self.offsets.is_pending(group_id, topic, *partition);
+                if current.is_none_or(is_replaced) {
+                    records.push(tombstone(group_id, topic, *partition));
+                }
+            }
+        }
+        if !records.is_empty() {
+            self.offsets.append_begun(group_id);
+            actions.push(Action::Persist(Persist::new(group_id, records, Then::Forget)));
+        }
+    }
+
     fn expire_group(&mut self, group_id: &Arc<str>, now: Moment, actions: &mut Vec<Action>) {
         // What is on its way may renew what looks old here. What an open transaction may renew stays as well.
         if self.offsets.is_append_under_way(group_id) {
