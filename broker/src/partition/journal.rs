@@ -207,7 +207,7 @@ impl Partition {
 
     /// Waits until the journal holds none of the partition's present entries, whose replay would corrupt a segment that
     /// was replaced. Returns false after `timeout`. Blocks.
-    pub(super) fn await_journal_reset(&self, timeout: Duration) -> bool {
+    pub(crate) fn await_journal_reset(&self, timeout: Duration) -> bool {
         let generation = self.state.lock().journal.generation;
         let (Some(journal), Some(generation)) = (&self.shared.journal, generation) else { return true };
         let queue = journal.queue.lock();

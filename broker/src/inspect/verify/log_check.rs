@@ -12,6 +12,7 @@ use super::data_directory::{DataDirectory, Known};
 use super::segment_files::SegmentFiles;
 use super::transactions::OpenTransactions;
 use crate::storage::in_words;
+use crate::storage::log::CLEANED_OFFSET;
 use crate::storage::log::format::leader_epoch_checkpoint;
 
 pub(super) const RESTORE: &str = "move the partition's files aside and restore them from a backup or a replica";

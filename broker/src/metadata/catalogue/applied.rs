@@ -10,6 +10,7 @@ use bytes::Bytes;
 
 use super::store::{self, Change, Entries, Store};
 use super::{CatalogueError, Counters, LEADER_EPOCH_KEY, PRODUCER_IDS_KEY, TOPIC_PREFIX};
+use crate::metadata::checkpoints::HIGH_WATERMARKS;
 use crate::storage::log::LogError;
 use crate::storage::names::APPLIED_CATALOGUE;
 
@@ -76,6 +77,17 @@ pub(super) fn restoring<'a>(logged: &'a Entries, applied: &'a Entries) -> impl I
     store::differences(logged, applied).filter(|(key, _)| key != LEADER_EPOCH_KEY && key != PRODUCER_IDS_KEY)
 }
 
+/// Makes a single node's catalogue, or an empty one, a member's. All of it is in effect, and any of it may be compacted.
+/// Blocks.
+pub(super) fn join_replica_set(store: &Store) -> Result<Applied, CatalogueError> {
+    // Kafka may have left one.
+    remove(store, HIGH_WATERMARKS)?;
+    let end = store.end_offset();
+    store.log()?.raise_cleaned_offset(end)?;
+    let applied = Applied::Prefix(end);
+    applied.save(store).map(|()| applied)
+}
+
 /// Turns a former member's catalogue into a single node's, whose whole log is in effect. The topics stay those that the
 /// directories belong to. Does nothing to any other catalogue. Blocks.
 pub(super) fn leave_replica_set(store: &Store) -> Result<(), CatalogueError> {
@@ -88,8 +100,15 @@ pub(super) fn leave_replica_set(store: &Store) -> Result<(), CatalogueError> {
     changes.extend(restoring(&logged, &entries).filter(|(key, _)| is_snapshot || key.starts_with(TOPIC_PREFIX)));
     store.set_leader_epoch(counters.leader_epoch);
     store.append_and_sync(&changes)?;
-    let removed = store.disk.remove(&path(store)).and_then(|()| store.disk.sync_directory(&store.root));
-    removed.map_err(|source| failed(store, source))
+    remove(store, HIGH_WATERMARKS)?;
+    remove(store, APPLIED_CATALOGUE)
+}
+
+/// Removes a file of the data directory durably.
+fn remove(store: &Store, name: &str) -> Result<(), CatalogueError> {
+    let path = store.root.join(name);
+    let removed = store.disk.remove(&path).and_then(|()| store.disk.sync_directory(&store.root));
+    Ok(removed.map_err(|source| LogError::Io { path, source })?)
 }
 
 fn path(store: &Store) -> PathBuf {

@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::applied::{Applied, restoring};
+use super::applied::{Applied, join_replica_set, restoring};
 use super::error::NotCommitted;
 use super::store::{self, Change, Entries, Store};
 use super::{CATALOGUE_ID, Catalogue, CatalogueError, Counters, TOPIC_PREFIX, TopicRecord, record};
@@ -81,7 +81,7 @@ impl Catalogue {
             store.disk.sync_all(data).map_err(|source| store.failed(source))?;
         }
         store.log()?.forget_lost_epochs()?;
-        let mut applied = Applied::load(&store)?.map_or_else(|| join(&store), Ok)?;
+        let mut applied = Applied::load(&store)?.map_or_else(|| join_replica_set(&store), Ok)?;
         let entries = applied.entries(&store)?;
         let (mut next_producer_id, mut deleted_in_tail) = (None, HashSet::new());
         if let CatalogueRole::Leader { epoch, .. } = role {
@@ -142,14 +142,6 @@ impl Catalogue {
     pub(crate) fn await_inherited_log(&self) -> Result<(), CatalogueError> {
         self.replica.as_ref().map_or(Ok(()), |replica| replica.await_commit(self.end_offset()))
     }
-}
-
-/// Makes a single node's catalogue, or an empty one, a member's. All of it is in effect, and any of it may be compacted.
-fn join(store: &Store) -> Result<Applied, CatalogueError> {
-    let end = store.end_offset();
-    store.log()?.raise_cleaned_offset(end)?;
-    let applied = Applied::Prefix(end);
-    applied.save(store).map(|()| applied)
 }
 
 /// Appends the first batch of a leader's epoch, and returns the next producer id. A member that was elected, uncleanly,

@@ -14,7 +14,7 @@ use super::scan::has_valid_offsets;
 use super::{Log, LogError, ReadFrom};
 
 /// The file that holds a [`CleanedOffset`].
-pub(super) const CLEANED_OFFSET: &str = "replica-cleaned-offset";
+pub(crate) const CLEANED_OFFSET: &str = "replica-cleaned-offset";
 
 /// Why the leader's bytes were refused.
 #[derive(Debug, Error)]

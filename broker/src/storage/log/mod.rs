@@ -40,6 +40,7 @@ use std::sync::Arc;
 
 pub(crate) use crate::config::LogConfig;
 pub(crate) use append::Appended;
+pub(crate) use copying::CLEANED_OFFSET;
 pub(crate) use copying::CopyError;
 pub use error::LogError;
 pub(crate) use format::producer_snapshot::ProducerSnapshotEntry;

@@ -44,7 +44,8 @@ impl GroupShard {
             for (partition, placed) in partitions {
                 let id = placed.committed.topic_id;
                 // A tombstone would also delete an open transaction's offset, which may be the new topic's.
-                let is_replaced = |current| !id.is_nil() && id != current && !self.offsets.is_pending(group_id, topic, *partition);
+                let is_replaced =
+                    |current| !id.is_nil() && id != current && !self.offsets.is_pending(group_id, topic, *partition);
                 if current.is_none_or(is_replaced) {
                     records.push(tombstone(group_id, topic, *partition));
                 }
