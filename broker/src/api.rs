@@ -7,3 +7,4 @@ mod features;
 pub(crate) mod forwarding;
 mod handlers;
 pub(crate) mod network;
+mod replica_set;

@@ -1,7 +1,7 @@
 //! The table of APIs, and how a frame finds its handler.
 //!
-//! The table gives each API's key, its advertised and served versions, and its handler. Handlers authorize the resources
-//! that a request names, and a test requires that of every API in the table.
+//! The table gives each API's key, its advertised and served versions, its route in a replica set, and its handler.
+//! Handlers authorize the resources that a request names, and a test requires that of every API in the table.
 
 mod resources;
 
@@ -17,10 +17,10 @@ use pillion_wire::{DecodeError, Message, Reader, messages};
 use thiserror::Error;
 use tokio::time::Instant;
 
-use crate::api::handlers;
 use crate::api::network::session::Session;
 use crate::api::network::throttle::Throttle;
 use crate::api::network::{Frame, MemoryShare, Responder};
+use crate::api::{forwarding, handlers};
 use crate::config::MemoryBudget;
 use crate::security::{Access, Denied, Operation, Resource};
 use crate::state::BrokerState;
@@ -42,7 +42,27 @@ pub(crate) struct Api {
     /// Versions that are answered.
     pub(crate) served: RangeInclusive<i16>,
     flexible_from: i16,
+    pub(super) route: Route,
     handle: fn(Call) -> Result<Flow, DecodeError>,
+}
+
+/// The member of a replica set that runs an API's requests. A leader that is gated or draining counts as a follower.
+///
+/// Logs and the catalogue also refuse a follower's writes by themselves.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Route {
+    /// Any member, from its own state and its copy of the catalogue. Nothing is written.
+    Local,
+    /// The leader. A follower returns NOT_LEADER_OR_FOLLOWER for each partition.
+    Partitions,
+    /// The leader. A follower runs no coordinators, so it returns NOT_COORDINATOR and lists nothing.
+    Coordinator,
+    /// The leader, through [`forwarding::write`]. The handler is never called on a follower.
+    Write,
+    /// As `Write`, except that the handler keeps the requests that change only its own process.
+    WriteOrLocal,
+    /// Any member, whose handler asks the leader for what it cannot do itself, by [`forwarding::attempt`].
+    Mixed,
 }
 
 impl Api {
@@ -59,21 +79,25 @@ impl Api {
 }
 
 macro_rules! api {
-    ($request:ident, $handle:path) => {
-        api!($request, $handle, advertised from *messages::$request::VERSIONS.start())
+    ($request:ident, $route:ident, $handle:path) => {
+        api!($request, $route, $handle, advertised from *messages::$request::VERSIONS.start())
     };
-    ($request:ident, $handle:path, advertised from $first:expr) => {
-        api!($request, $handle, $first..=*messages::$request::VERSIONS.end())
+    ($request:ident, $route:ident, $handle:path, advertised from $first:expr) => {
+        api!($request, $route, $handle, $first..=*messages::$request::VERSIONS.end())
     };
-    ($request:ident, $handle:path, $advertised:expr) => {
+    ($request:ident, $route:ident, $handle:path, $advertised:expr) => {
         Api {
             key: <messages::$request as pillion_wire::ApiMessage>::KEY,
             name: <messages::$request as pillion_wire::ApiMessage>::API,
             advertised: $advertised,
             served: *messages::$request::VERSIONS.start()..=*$advertised.end(),
             flexible_from: messages::$request::FLEXIBLE_FROM,
+            route: Route::$route,
             handle: |mut call| {
                 let request = call.decode::<messages::$request>()?;
+                if Route::$route == Route::Write && call.may_forward() {
+                    return Ok(forwarding::write(call));
+                }
                 Ok($handle(call, request))
             },
         }
@@ -83,67 +107,67 @@ macro_rules! api {
 /// Every API this broker answers, by key.
 pub(crate) static APIS: &[Api] = &[
     // Versions 0 to 2 are advertised and refused: older librdkafka turns compression off otherwise (KAFKA-18659).
-    api!(ProduceRequest, handlers::produce::handle, advertised from 0),
-    api!(FetchRequest, handlers::fetch::handle),
-    api!(ListOffsetsRequest, handlers::list_offsets::handle),
-    api!(MetadataRequest, handlers::metadata::handle),
-    api!(OffsetCommitRequest, handlers::offset_commit::handle),
-    api!(OffsetFetchRequest, handlers::offset_fetch::handle),
-    api!(FindCoordinatorRequest, handlers::find_coordinator::handle),
-    api!(JoinGroupRequest, handlers::join_group::handle),
-    api!(HeartbeatRequest, handlers::heartbeat::handle),
-    api!(LeaveGroupRequest, handlers::leave_group::handle),
-    api!(SyncGroupRequest, handlers::sync_group::handle),
-    api!(DescribeGroupsRequest, handlers::describe_groups::handle),
-    api!(ListGroupsRequest, handlers::list_groups::handle),
-    api!(SaslHandshakeRequest, handlers::sasl_handshake::handle),
-    api!(ApiVersionsRequest, handlers::api_versions::handle),
-    api!(CreateTopicsRequest, handlers::create_topics::handle),
-    api!(DeleteTopicsRequest, handlers::delete_topics::handle),
-    api!(DeleteRecordsRequest, handlers::delete_records::handle),
-    api!(InitProducerIdRequest, handlers::init_producer_id::handle),
-    api!(OffsetForLeaderEpochRequest, handlers::offset_for_leader_epoch::handle),
-    api!(AddPartitionsToTxnRequest, handlers::add_partitions_to_txn::handle),
-    api!(AddOffsetsToTxnRequest, handlers::add_offsets_to_txn::handle),
-    api!(EndTxnRequest, handlers::end_txn::handle),
-    api!(WriteTxnMarkersRequest, handlers::write_txn_markers::handle),
-    api!(TxnOffsetCommitRequest, handlers::txn_offset_commit::handle),
-    api!(DescribeAclsRequest, handlers::describe_acls::handle),
-    api!(CreateAclsRequest, handlers::create_acls::handle),
-    api!(DeleteAclsRequest, handlers::delete_acls::handle),
-    api!(DescribeConfigsRequest, handlers::describe_configs::handle),
-    api!(AlterConfigsRequest, handlers::alter_configs::handle),
-    api!(AlterReplicaLogDirsRequest, handlers::alter_replica_log_dirs::handle),
-    api!(DescribeLogDirsRequest, handlers::describe_log_dirs::handle),
-    api!(SaslAuthenticateRequest, handlers::sasl_authenticate::handle),
-    api!(CreatePartitionsRequest, handlers::create_partitions::handle),
-    api!(DeleteGroupsRequest, handlers::delete_groups::handle),
-    api!(ElectLeadersRequest, handlers::elect_leaders::handle),
-    api!(IncrementalAlterConfigsRequest, handlers::incremental_alter_configs::handle),
-    api!(AlterPartitionReassignmentsRequest, handlers::alter_partition_reassignments::handle),
-    api!(ListPartitionReassignmentsRequest, handlers::list_partition_reassignments::handle),
-    api!(OffsetDeleteRequest, handlers::offset_delete::handle),
-    api!(DescribeClientQuotasRequest, handlers::describe_client_quotas::handle),
-    api!(AlterClientQuotasRequest, handlers::alter_client_quotas::handle),
-    api!(DescribeUserScramCredentialsRequest, handlers::describe_user_scram_credentials::handle),
-    api!(AlterUserScramCredentialsRequest, handlers::alter_user_scram_credentials::handle),
-    api!(DescribeQuorumRequest, handlers::describe_quorum::handle),
-    api!(UpdateFeaturesRequest, handlers::update_features::handle),
-    api!(DescribeClusterRequest, handlers::describe_cluster::handle),
-    api!(DescribeProducersRequest, handlers::describe_producers::handle),
-    api!(DescribeTransactionsRequest, handlers::describe_transactions::handle),
-    api!(ListTransactionsRequest, handlers::list_transactions::handle),
-    api!(ConsumerGroupHeartbeatRequest, handlers::consumer_group_heartbeat::handle),
-    api!(ConsumerGroupDescribeRequest, handlers::consumer_group_describe::handle),
-    api!(ListConfigResourcesRequest, handlers::list_config_resources::handle),
-    api!(DescribeTopicPartitionsRequest, handlers::describe_topic_partitions::handle),
-    api!(ShareGroupHeartbeatRequest, handlers::share_group_heartbeat::handle),
-    api!(ShareGroupDescribeRequest, handlers::share_group_describe::handle),
-    api!(ShareFetchRequest, handlers::share_fetch::handle),
-    api!(ShareAcknowledgeRequest, handlers::share_acknowledge::handle),
-    api!(DescribeShareGroupOffsetsRequest, handlers::describe_share_group_offsets::handle),
-    api!(AlterShareGroupOffsetsRequest, handlers::alter_share_group_offsets::handle),
-    api!(DeleteShareGroupOffsetsRequest, handlers::delete_share_group_offsets::handle),
+    api!(ProduceRequest, Partitions, handlers::produce::handle, advertised from 0),
+    api!(FetchRequest, Partitions, handlers::fetch::handle),
+    api!(ListOffsetsRequest, Partitions, handlers::list_offsets::handle),
+    api!(MetadataRequest, Mixed, handlers::metadata::handle),
+    api!(OffsetCommitRequest, Coordinator, handlers::offset_commit::handle),
+    api!(OffsetFetchRequest, Coordinator, handlers::offset_fetch::handle),
+    api!(FindCoordinatorRequest, Mixed, handlers::find_coordinator::handle),
+    api!(JoinGroupRequest, Coordinator, handlers::join_group::handle),
+    api!(HeartbeatRequest, Coordinator, handlers::heartbeat::handle),
+    api!(LeaveGroupRequest, Coordinator, handlers::leave_group::handle),
+    api!(SyncGroupRequest, Coordinator, handlers::sync_group::handle),
+    api!(DescribeGroupsRequest, Coordinator, handlers::describe_groups::handle),
+    api!(ListGroupsRequest, Coordinator, handlers::list_groups::handle),
+    api!(SaslHandshakeRequest, Local, handlers::sasl_handshake::handle),
+    api!(ApiVersionsRequest, Local, handlers::api_versions::handle),
+    api!(CreateTopicsRequest, Write, handlers::create_topics::handle),
+    api!(DeleteTopicsRequest, Write, handlers::delete_topics::handle),
+    api!(DeleteRecordsRequest, Partitions, handlers::delete_records::handle),
+    api!(InitProducerIdRequest, Mixed, handlers::init_producer_id::handle),
+    api!(OffsetForLeaderEpochRequest, Partitions, handlers::offset_for_leader_epoch::handle),
+    api!(AddPartitionsToTxnRequest, Coordinator, handlers::add_partitions_to_txn::handle),
+    api!(AddOffsetsToTxnRequest, Coordinator, handlers::add_offsets_to_txn::handle),
+    api!(EndTxnRequest, Coordinator, handlers::end_txn::handle),
+    api!(WriteTxnMarkersRequest, Partitions, handlers::write_txn_markers::handle),
+    api!(TxnOffsetCommitRequest, Coordinator, handlers::txn_offset_commit::handle),
+    api!(DescribeAclsRequest, Local, handlers::describe_acls::handle),
+    api!(CreateAclsRequest, Write, handlers::create_acls::handle),
+    api!(DeleteAclsRequest, Write, handlers::delete_acls::handle),
+    api!(DescribeConfigsRequest, Local, handlers::describe_configs::handle),
+    api!(AlterConfigsRequest, Write, handlers::alter_configs::handle),
+    api!(AlterReplicaLogDirsRequest, Local, handlers::alter_replica_log_dirs::handle),
+    api!(DescribeLogDirsRequest, Local, handlers::describe_log_dirs::handle),
+    api!(SaslAuthenticateRequest, Local, handlers::sasl_authenticate::handle),
+    api!(CreatePartitionsRequest, Write, handlers::create_partitions::handle),
+    api!(DeleteGroupsRequest, Coordinator, handlers::delete_groups::handle),
+    api!(ElectLeadersRequest, Mixed, handlers::elect_leaders::handle),
+    api!(IncrementalAlterConfigsRequest, WriteOrLocal, handlers::incremental_alter_configs::handle),
+    api!(AlterPartitionReassignmentsRequest, Write, handlers::alter_partition_reassignments::handle),
+    api!(ListPartitionReassignmentsRequest, Local, handlers::list_partition_reassignments::handle),
+    api!(OffsetDeleteRequest, Coordinator, handlers::offset_delete::handle),
+    api!(DescribeClientQuotasRequest, Local, handlers::describe_client_quotas::handle),
+    api!(AlterClientQuotasRequest, Write, handlers::alter_client_quotas::handle),
+    api!(DescribeUserScramCredentialsRequest, Local, handlers::describe_user_scram_credentials::handle),
+    api!(AlterUserScramCredentialsRequest, Write, handlers::alter_user_scram_credentials::handle),
+    api!(DescribeQuorumRequest, Local, handlers::describe_quorum::handle),
+    api!(UpdateFeaturesRequest, Local, handlers::update_features::handle),
+    api!(DescribeClusterRequest, Local, handlers::describe_cluster::handle),
+    api!(DescribeProducersRequest, Local, handlers::describe_producers::handle),
+    api!(DescribeTransactionsRequest, Coordinator, handlers::describe_transactions::handle),
+    api!(ListTransactionsRequest, Coordinator, handlers::list_transactions::handle),
+    api!(ConsumerGroupHeartbeatRequest, Coordinator, handlers::consumer_group_heartbeat::handle),
+    api!(ConsumerGroupDescribeRequest, Coordinator, handlers::consumer_group_describe::handle),
+    api!(ListConfigResourcesRequest, Local, handlers::list_config_resources::handle),
+    api!(DescribeTopicPartitionsRequest, Local, handlers::describe_topic_partitions::handle),
+    api!(ShareGroupHeartbeatRequest, Coordinator, handlers::share_group_heartbeat::handle),
+    api!(ShareGroupDescribeRequest, Coordinator, handlers::share_group_describe::handle),
+    api!(ShareFetchRequest, Partitions, handlers::share_fetch::handle),
+    api!(ShareAcknowledgeRequest, Partitions, handlers::share_acknowledge::handle),
+    api!(DescribeShareGroupOffsetsRequest, Coordinator, handlers::describe_share_group_offsets::handle),
+    api!(AlterShareGroupOffsetsRequest, Coordinator, handlers::alter_share_group_offsets::handle),
+    api!(DeleteShareGroupOffsetsRequest, Coordinator, handlers::delete_share_group_offsets::handle),
 ];
 
 /// A request on its way to its handler.
@@ -153,7 +177,9 @@ pub(crate) struct Call {
     pub(crate) session: Session,
     pub(crate) header: RequestHeader,
     pub(crate) responder: Responder,
-    body: Bytes,
+    pub(super) body: Bytes,
+    /// Whether it came through [`forwarding`], so that it must run here or not at all.
+    is_forwarded: bool,
     /// A large request's share of the memory for requests; free again once the handler has done with the call.
     _memory: Option<MemoryShare>,
 }
@@ -173,6 +199,11 @@ impl Call {
     /// The size of the request's body.
     pub(crate) fn bytes(&self) -> usize {
         self.body.len()
+    }
+
+    /// Whether the broker is a member of a replica set, and the request came straight from its client.
+    pub(super) fn may_forward(&self) -> bool {
+        self.broker.cluster.is_some() && !self.is_forwarded
     }
 
     /// The request's version.
@@ -327,7 +358,7 @@ pub(crate) fn dispatch(
     let timed = throttle.as_ref().map(|throttle| (Arc::clone(throttle.meter()), Instant::now()));
     let responder = responder().with_throttle(throttle);
     let (broker, resources, session) = (Arc::clone(broker), Arc::clone(resources), session.clone());
-    let call = Call { broker, resources, session, responder, header, body, _memory: frame.memory };
+    let call = Call { broker, resources, session, responder, header, body, is_forwarded: false, _memory: frame.memory };
     let has_budget = call.broker.limits.requests.is_some();
     let flow = (api.handle)(call);
     if let Some((meter, began)) = timed {
@@ -351,21 +382,29 @@ pub(crate) fn dispatch_batch(
     responder.hold(resources.accounts.pending.charge(3 * ELEMENT_BYTES));
     let (broker, resources, session) = (Arc::clone(broker), Arc::clone(resources), session.clone());
     handlers::produce::handle(
-        Call { broker, resources, session, responder, header, body: frame.bytes, _memory: frame.memory },
+        Call {
+            broker,
+            resources,
+            session,
+            responder,
+            header,
+            body: frame.bytes,
+            is_forwarded: false,
+            _memory: frame.memory,
+        },
         request,
     )
 }
 
-/// Calls the handler of a request that a follower forwarded; `None` if it is not a valid request.
-pub(crate) fn dispatch_forwarded(
+/// Calls the handler of a forwarded request; `None` if the request is not valid.
+pub(super) fn dispatch_forwarded(
     broker: &Arc<BrokerState>,
     resources: &Arc<RequestResources>,
     session: Session,
-    (header, body): (RequestHeader, Bytes),
+    (api, header, body): (&Api, RequestHeader, Bytes),
     responder: Responder,
 ) -> Option<Flow> {
-    let api = APIS.iter().find(|api| api.key == header.api_key && api.served.contains(&header.api_version))?;
     let responder = responder.with_throttle(api.throttle(broker, &session, &header, body.len()));
     let (broker, resources) = (Arc::clone(broker), Arc::clone(resources));
-    (api.handle)(Call { broker, resources, session, responder, header, body, _memory: None }).ok()
+    (api.handle)(Call { broker, resources, session, responder, header, body, is_forwarded: true, _memory: None }).ok()
 }

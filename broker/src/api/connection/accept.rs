@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -16,6 +17,7 @@ use crate::api::dispatch::RequestResources;
 use crate::api::network::ResponseQueue;
 use crate::api::network::listener::{BoundListener, Listener};
 use crate::api::network::session::{ConnectionId, Session};
+use crate::api::replica_set::admit_connection;
 use crate::config::SecurityProtocol;
 use crate::security::Principal;
 use crate::security::authentication::ListenerSecurity;
@@ -55,6 +57,7 @@ pub(crate) fn serve(
                 limits: if is_internal { Arc::default() } else { Arc::clone(&limits) },
                 connections: connections.clone(),
                 stop: stop.clone(),
+                began: Instant::now(),
             };
             connections.spawn(accept.run(socket));
         }
@@ -70,6 +73,7 @@ struct Accept {
     limits: Arc<ConnectionLimits>,
     connections: TaskTracker,
     stop: CancellationToken,
+    began: Instant,
 }
 
 impl Accept {
@@ -126,11 +130,16 @@ impl Accept {
         let (id, listener) = (ConnectionId::next(), Arc::clone(&self.listener));
         let session = Session { id, listener, peer, principal: Principal::Anonymous };
         let (stop, metrics) = (self.stop.clone(), Arc::clone(&broker.metrics));
-        let security = Arc::clone(&self.security);
+        let (security, began) = (Arc::clone(&self.security), self.began);
         // Boxed, so that an established connection does not keep the memory of its login.
         let established = Box::pin(async move {
             if !delay.is_zero() {
                 tokio::time::sleep(delay).await;
+            }
+            if let Some(cluster) = &broker.cluster
+                && !admit_connection(&broker, cluster, began).await
+            {
+                return None;
             }
             if security.protocol != SecurityProtocol::Plaintext {
                 return Box::pin(Login { broker, resources, session }.run(&security, stream)).await;

@@ -22,6 +22,7 @@ use crate::api::network::frame_reader::{Frame, FrameReader, Next};
 use crate::api::network::request_memory::{Grant, MemoryWait};
 use crate::api::network::response_queue::ResponseQueue;
 use crate::api::network::session::Session;
+use crate::api::replica_set::admit_request;
 use crate::state::BrokerState;
 pub(crate) use accept::{SecuredListener, serve};
 use sasl::{Peer, Sasl};
@@ -57,6 +58,8 @@ pub(crate) struct Connection {
     last_active: Instant,
     /// When the frame that is arriving began, or could first be read.
     frame_began: Instant,
+    /// The first of the latest requests that found the replica set without a leader.
+    leaderless_since: Option<Instant>,
 }
 
 /// What woke the connection.
@@ -90,6 +93,7 @@ impl Connection {
             parked: Vec::new(),
             last_active: Instant::now(),
             frame_began: Instant::now(),
+            leaderless_since: None,
         }
     }
 
@@ -302,6 +306,11 @@ impl Connection {
         if self.resources.accounts.pending.is_exceeded() && !self.is_urgent(&frame) {
             self.release_buffer();
             self.resources.accounts.pending.within_limit().await;
+        }
+        if let Some(cluster) = &self.broker.cluster
+            && !admit_request(&self.broker, cluster, &mut self.leaderless_since).await
+        {
+            return false;
         }
         let flow = match &mut self.streamed {
             Some(streamed) => Ok(streamed.dispatch(&self.session, frame)),

@@ -1,6 +1,7 @@
 //! The state that requests share across connections.
 
 use crate::api::handlers::fetch::FetchState;
+use crate::api::handlers::produce::ProduceTimeouts;
 use crate::api::handlers::share_sessions::ShareSessions;
 use crate::api::network::{RequestAccounts, RequestMemory};
 use crate::state::BrokerState;
@@ -10,6 +11,7 @@ pub(crate) struct RequestResources {
     /// Fetch sessions, and the limit on concurrent disk reads.
     pub(crate) fetches: FetchState,
     pub(crate) share_sessions: ShareSessions,
+    pub(crate) produce_timeouts: ProduceTimeouts,
     /// The memory of large frames that are being received or handled.
     pub(crate) memory: RequestMemory,
     /// The memory of decoded requests, responses and read buffers.
@@ -21,6 +23,7 @@ impl RequestResources {
         Self {
             fetches: FetchState::new(&broker.config, &broker.limits),
             share_sessions: ShareSessions::default(),
+            produce_timeouts: ProduceTimeouts::default(),
             memory: RequestMemory::within(&broker.limits),
             accounts: RequestAccounts::new(&broker.limits),
         }

@@ -10,6 +10,7 @@ use pillion_wire::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
 use super::fenced_since;
 use crate::api::dispatch::{Call, Flow};
+use crate::api::replica_set::writable;
 use crate::coordinator::groups::coordinator::OFFSETS_TOPIC;
 use crate::coordinator::transactions::action::Answer;
 use crate::coordinator::transactions::event::{AddPartitions, ProducerIdentity, Protocol};
@@ -28,7 +29,9 @@ pub(crate) fn handle(call: Call, request: AddOffsetsToTxnRequest) -> Flow {
         .and_then(|()| call.authorize(Operation::Read, Resource::Group(&request.group_id)))
         .map_err(ErrorCode::from)
         .and_then(|()| call.broker.groups.partition_of(&request.group_id));
-    let asked = partition.and_then(|partition| Ok((partition, call.broker.transactions.shard(&transactional_id)?)));
+    let asked = partition.and_then(|partition| {
+        Ok((partition, writable(&call.broker, call.broker.transactions.shard(&transactional_id))?))
+    });
     let (partition, shard) = match asked {
         Ok(asked) => asked,
         Err(error) => return call.answer(&refusal(error)),

@@ -18,6 +18,7 @@ use pillion_wire::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnRespon
 use super::fenced_since;
 use super::gathering::Gathering;
 use crate::api::dispatch::{Call, Flow};
+use crate::api::replica_set::writable;
 use crate::coordinator::transactions::action::Answer;
 use crate::coordinator::transactions::event::{AddPartitions, ProducerIdentity, Protocol, TopicPartition};
 use crate::security::{Access, Operation, Resource};
@@ -100,7 +101,7 @@ fn ask(
     }
     let producer = ProducerIdentity { id: producer_id, epoch: producer_epoch };
     let id: Arc<str> = Arc::from(&*transactional_id);
-    let shard = match broker.transactions.shard(&id) {
+    let shard = match writable(broker, broker.transactions.shard(&id)) {
         Ok(shard) => shard,
         Err(error) => return settle(result_of(transactional_id, &topics, |_, _| error)),
     };

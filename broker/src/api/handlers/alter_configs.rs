@@ -9,10 +9,11 @@ use pillion_wire::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
 use super::blocking;
 use super::config_resources::{
-    BROKER_LOGGER, Refusal, Resource, alter_broker, alter_group, alter_topic, authorize, coded, null_value, once,
-    resource_of, times_named,
+    BROKER_LOGGER, Refusal, Resource, alter_broker, alter_group, alter_member, alter_topic, authorize, coded,
+    null_value, once, resource_of, times_named,
 };
 use crate::api::dispatch::{Call, Flow};
+use crate::config::Scope;
 use crate::config::topic::{ConfigChange, TopicConfig};
 use crate::security::Operation;
 
@@ -56,6 +57,9 @@ fn alter(call: &Call, resource: &AlterConfigsResource, validate_only: bool) -> R
         Resource::Group(group) => {
             let changes = entries.into_iter().map(|(name, value)| (name, ConfigChange::Set(value.to_owned())));
             alter_group((broker, &call.access()), group, (changes, true), validate_only)
+        }
+        Resource::Member(node_id) => {
+            alter_member(broker, node_id, validate_only, |settings| settings.replaced(Scope::ThisBroker, entries))
         }
         Resource::Broker(scope) => {
             alter_broker(broker, scope, validate_only, |settings| settings.replaced(scope, entries))

@@ -15,6 +15,7 @@ use uuid::Uuid;
 use super::config_resources::{Refusal, coded};
 use super::waiting;
 use crate::api::dispatch::{Call, Flow};
+use crate::api::replica_set::{check_coordinator, has_enough_replicas};
 use crate::coordinator::groups::coordinator::ShareTopicsChange;
 use crate::coordinator::share::key::ShareKey;
 use crate::coordinator::share::partition::NO_OFFSET;
@@ -40,6 +41,7 @@ pub(crate) fn handle(call: Call, request: AlterShareGroupOffsetsRequest) -> Flow
 async fn alter(call: &Call, request: AlterShareGroupOffsetsRequest) -> Result<Vec<TopicResult>, Refusal> {
     call.authorize(Operation::Read, Resource::Group(&request.group_id))?;
     let (broker, group) = (&call.broker, Arc::<str>::from(request.group_id));
+    check_writable(broker)?;
     let mut named = BTreeMap::<String, BTreeMap<i32, i64>>::new();
     for topic in request.topics {
         let offsets = topic.partitions.iter().map(|partition| (partition.partition_index, partition.start_offset));
@@ -78,6 +80,12 @@ async fn alter(call: &Call, request: AlterShareGroupOffsetsRequest) -> Result<Ve
         responses.push(TopicResult { topic_name: name, topic_id, partitions });
     }
     Ok(responses)
+}
+
+/// Checks that this broker is the coordinator, and that it can commit.
+pub(super) fn check_writable(broker: &BrokerState) -> Result<(), Refusal> {
+    check_coordinator(broker).map_err(group_refusal)?;
+    if has_enough_replicas(broker, None) { Ok(()) } else { Err(group_refusal(ErrorCode::CoordinatorNotAvailable)) }
 }
 
 fn plan(call: &Call, name: String, offsets: BTreeMap<i32, i64>) -> Planned {

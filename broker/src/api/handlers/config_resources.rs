@@ -11,7 +11,7 @@ use crate::config::{DynamicConfigError, Scope, SettingsInForce};
 use crate::coordinator::groups::limits::TEXT_BYTES_MAX;
 use crate::metadata::catalogue::GroupConfigChangeError;
 use crate::security::{self, Access, Operation};
-use crate::state::BrokerState;
+use crate::state::{BrokerState, SettingsChangeError};
 use crate::storage::in_words;
 use crate::storage::names::check_topic_name;
 
@@ -34,6 +34,8 @@ pub(super) enum Resource<'a> {
     Topic(&'a str),
     /// The broker's.
     Broker(Scope),
+    /// Those of another member, which forwarded the request to the leader.
+    Member(i32),
     /// This group's, whether or not it exists.
     Group(&'a str),
 }
@@ -64,12 +66,21 @@ pub(super) fn resource_of<'a>(
             Err(error) => Err((ErrorCode::InvalidTopicException, error.to_string())),
         },
         BROKER if name.is_empty() => Ok(Resource::Broker(Scope::EveryBroker)),
-        BROKER => check_node(broker, name).map(|()| Resource::Broker(Scope::ThisBroker)),
+        BROKER => match other_member(broker, name) {
+            Some(node_id) => Ok(Resource::Member(node_id)),
+            None => check_node(broker, name).map(|()| Resource::Broker(Scope::ThisBroker)),
+        },
         CLIENT_METRICS => invalid("client metrics are not supported".to_owned()),
         GROUP if (1..=TEXT_BYTES_MAX).contains(&name.len()) => Ok(Resource::Group(name)),
         GROUP => invalid(format!("a group id must have 1 to {TEXT_BYTES_MAX} bytes")),
         other => invalid(format!("unknown resource type {other}")),
     }
+}
+
+fn other_member(broker: &BrokerState, name: &str) -> Option<i32> {
+    let view = broker.cluster.as_ref()?.view();
+    let node_id = name.parse().ok().filter(|node_id| *node_id != broker.config.node_id)?;
+    view.members.iter().any(|member| member.node_id == node_id).then_some(node_id)
 }
 
 /// Refuses a setting that is named more than once: which change would hold?
@@ -120,13 +131,35 @@ pub(super) fn alter_broker(
     validate_only: bool,
     change: impl FnOnce(&SettingsInForce) -> Result<SettingsInForce, DynamicConfigError>,
 ) -> Result<(), Refusal> {
-    broker.alter_settings(scope, validate_only, change).map_err(|error| {
-        let code = ErrorCode::from(&error);
-        if code == ErrorCode::KafkaStorageError {
-            tracing::warn!(error = in_words(&error), "cannot change the broker's settings");
+    broker.alter_settings(scope, validate_only, change).map_err(|error| settings_refusal(&error))
+}
+
+/// Stores the settings of another member, which applies them once it has copied the record.
+pub(super) fn alter_member(
+    broker: &BrokerState,
+    node_id: i32,
+    validate_only: bool,
+    change: impl FnOnce(&SettingsInForce) -> Result<SettingsInForce, DynamicConfigError>,
+) -> Result<(), Refusal> {
+    let store = || -> Result<(), SettingsChangeError> {
+        let _one_at_a_time = broker.hold_changes();
+        let stored = |node_id| broker.catalogue.broker_config(node_id);
+        let settings = change(&SettingsInForce::new(broker.config.clone(), stored(None)?, stored(Some(node_id))?))?;
+        if !validate_only {
+            let entries = settings.entries(Scope::ThisBroker).iter().map(|(key, value)| (*key, value.as_str()));
+            broker.catalogue.put_broker_config(Some(node_id), entries)?;
         }
-        (code, in_words(&error))
-    })
+        Ok(())
+    };
+    store().map_err(|error| settings_refusal(&error))
+}
+
+fn settings_refusal(error: &SettingsChangeError) -> Refusal {
+    let code = ErrorCode::from(error);
+    if code == ErrorCode::KafkaStorageError {
+        tracing::warn!(error = in_words(error), "cannot change the broker's settings");
+    }
+    (code, in_words(error))
 }
 
 /// Changes a group's settings, or with `replaces` sets all of them.

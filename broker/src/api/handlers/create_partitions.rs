@@ -1,6 +1,6 @@
 //! CreatePartitions (37), versions 0 to 3: adds partitions to topics, each topic with its own outcome.
 //!
-//! Assignments may name this node only. A topic named twice is refused once, as Kafka does. Keys go to other partitions afterwards, as with Kafka; the broker's own topics
+//! Assignments may name any nodes that exist, and mean all of them. A topic named twice is refused once, as Kafka does. Keys go to other partitions afterwards, as with Kafka; the broker's own topics
 //! find their records by the number of partitions, and are refused.
 
 use std::collections::HashSet;
@@ -17,7 +17,7 @@ use super::create_topics::PARTITIONS_MAX;
 use super::{blocking, mutation_quota};
 use crate::api::dispatch::{Call, Flow};
 use crate::security::{Operation, Resource};
-use crate::state::{TopicChangeError, TopicRefusal};
+use crate::state::{BrokerState, TopicChangeError, TopicRefusal};
 use crate::storage::in_words;
 
 /// The first version that knows THROTTLING_QUOTA_EXCEEDED.
@@ -76,7 +76,7 @@ fn add(call: &mut Call, asked: &CreatePartitionsTopic, validate_only: bool) -> R
         ));
     }
     if let Some(assignments) = &asked.assignments {
-        check_assignments(broker.config.node_id, assignments, count - held)?;
+        check_assignments(broker, assignments, count - held)?;
     }
     let fits = broker.check_resize(&topic, count as usize, &topic.config);
     fits.map_err(|error| (ErrorCode::from(&error), error.to_string()))?;
@@ -94,8 +94,12 @@ fn add(call: &mut Call, asked: &CreatePartitionsTopic, validate_only: bool) -> R
     })
 }
 
-fn check_assignments(node_id: i32, assignments: &[CreatePartitionsAssignment], added: i32) -> Result<(), Refusal> {
-    assignments.iter().try_for_each(|assignment| check_replicas(node_id, &assignment.broker_ids))?;
+fn check_assignments(
+    broker: &BrokerState,
+    assignments: &[CreatePartitionsAssignment],
+    added: i32,
+) -> Result<(), Refusal> {
+    assignments.iter().try_for_each(|assignment| check_replicas(broker, &assignment.broker_ids))?;
     if assignments.len() == added as usize {
         return Ok(());
     }

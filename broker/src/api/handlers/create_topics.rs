@@ -1,6 +1,6 @@
 //! CreateTopics (19), versions 2 to 7: makes topics, each with its own outcome.
 //!
-//! Replication factor is 1 or unsaid, for there is one node; an assignment may name only it. Settings are checked
+//! Every node has every partition, whichever of them a replication factor or an assignment asks for. Settings are checked
 //! against the topic settings' table. A topic named twice is refused once, as Kafka does.
 
 use std::collections::{HashMap, HashSet};
@@ -16,6 +16,7 @@ use super::config_resources::{Refusal, once, times_named};
 use super::describe_configs::Inherited;
 use super::{blocking, mutation_quota};
 use crate::api::dispatch::{Call, Flow};
+use crate::api::replica_set::member_count;
 use crate::config::topic::TopicConfig;
 use crate::security::{Access, Operation, Resource};
 use crate::state::{BrokerState, TopicAdmission, TopicRefusal, TopicSpec};
@@ -78,7 +79,7 @@ fn create(call: &mut Call, access: &Access, request: CreateTopicsRequest) -> Vec
             });
             match checked {
                 Ok(spec) => {
-                    let result = accepted(name, spec.partitions);
+                    let result = accepted(name, spec.partitions, member_count(broker) as i16);
                     specs.push(spec);
                     result
                 }
@@ -153,13 +154,13 @@ fn partitions(broker: &BrokerState, topic: &CreatableTopic) -> Result<i32, Refus
                 "a replica assignment cannot be combined with a partition count or a replication factor".to_owned();
             return Err((ErrorCode::InvalidRequest, message));
         }
-        return assigned(broker.config.node_id, &topic.assignments);
+        return assigned(broker, &topic.assignments);
     }
-    if !matches!(topic.replication_factor, -1 | 1) {
-        let message = format!(
-            "replication factor {} is not possible on one node. Use a replication factor of 1",
-            topic.replication_factor
-        );
+    let (factor, members) = (topic.replication_factor, member_count(broker) as i16);
+    if factor != -1 && !(1..=members).contains(&factor) {
+        let nodes = if members == 1 { "one node".to_owned() } else { format!("{members} nodes") };
+        let message =
+            format!("replication factor {factor} is not possible on {nodes}. Use a replication factor of {members}");
         return Err((ErrorCode::InvalidReplicationFactor, message));
     }
     match topic.num_partitions {
@@ -169,15 +170,15 @@ fn partitions(broker: &BrokerState, topic: &CreatableTopic) -> Result<i32, Refus
     }
 }
 
-/// How many partitions an assignment gives to this node.
-fn assigned(node_id: i32, assignments: &[CreatableReplicaAssignment]) -> Result<i32, Refusal> {
+/// The number of partitions of a valid assignment.
+fn assigned(broker: &BrokerState, assignments: &[CreatableReplicaAssignment]) -> Result<i32, Refusal> {
     let mut indexes: Vec<_> = assignments.iter().map(|assignment| assignment.partition_index).collect();
     indexes.sort_unstable();
     if !indexes.iter().zip(0..).all(|(index, expected)| *index == expected) {
         let message = "the assigned partitions must be numbered from 0, without gaps or duplicates".to_owned();
         return Err((ErrorCode::InvalidReplicaAssignment, message));
     }
-    assignments.iter().try_for_each(|assignment| check_replicas(node_id, &assignment.broker_ids))?;
+    assignments.iter().try_for_each(|assignment| check_replicas(broker, &assignment.broker_ids))?;
     Ok(indexes.len() as i32)
 }
 
@@ -193,8 +194,8 @@ fn refused(name: String, (code, message): Refusal) -> CreatableTopicResult {
     }
 }
 
-fn accepted(name: String, num_partitions: i32) -> CreatableTopicResult {
-    CreatableTopicResult { name, num_partitions, replication_factor: 1, error_message: None, ..Default::default() }
+fn accepted(name: String, num_partitions: i32, replication_factor: i16) -> CreatableTopicResult {
+    CreatableTopicResult { name, num_partitions, replication_factor, error_message: None, ..Default::default() }
 }
 
 /// The result for a client that may create a topic but not see its settings, which responses have from version 5 on.
@@ -214,7 +215,7 @@ fn describe(config: &TopicConfig, inherited: &[Inherited]) -> Vec<CreatableTopic
         let set = config.entries().get(inherited.key.name);
         CreatableTopicConfigs {
             name: inherited.key.name.to_owned(),
-            value: Some(set.unwrap_or(&inherited.value).clone()),
+            value: Some(inherited.effective(set)),
             read_only: false,
             config_source: if set.is_some() { SOURCE_TOPIC } else { inherited.source() },
             is_sensitive: false,

@@ -12,6 +12,7 @@ use pillion_wire::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 
 use super::gathering::Gathering;
 use crate::api::dispatch::{Call, Flow};
+use crate::api::replica_set::writable;
 use crate::coordinator::groups::action::Answer;
 use crate::coordinator::groups::coordinator::HostedShard;
 use crate::security::{Operation, Resource};
@@ -34,7 +35,10 @@ pub(crate) fn handle(call: Call, request: DeleteGroupsRequest) -> Flow {
             gathering.put(position, DeletableGroupResult { group_id, error_code, error_message: None });
         };
         let authorized = access.authorize(Operation::Delete, Resource::Group(&group_id));
-        match authorized.map_err(ErrorCode::from).and_then(|()| call.broker.groups.shard(&group_id)) {
+        match authorized
+            .map_err(ErrorCode::from)
+            .and_then(|()| writable(&call.broker, call.broker.groups.shard(&group_id)))
+        {
             Ok(shard) => delete(&call.broker, shard, group_id, put),
             Err(error) => put(error),
         }

@@ -8,7 +8,7 @@ use pillion_wire::messages::delete_share_group_offsets::DeleteShareGroupOffsetsR
 use pillion_wire::messages::{DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse};
 use uuid::Uuid;
 
-use super::alter_share_group_offsets::{change_topics, group_refusal};
+use super::alter_share_group_offsets::{change_topics, check_writable, group_refusal};
 use super::config_resources::{Refusal, coded};
 use super::waiting;
 use crate::api::dispatch::{Call, Flow};
@@ -27,6 +27,7 @@ pub(crate) fn handle(call: Call, request: DeleteShareGroupOffsetsRequest) -> Flo
 async fn delete(call: &Call, request: DeleteShareGroupOffsetsRequest) -> Result<Vec<TopicResult>, Refusal> {
     call.authorize(Operation::Delete, Resource::Group(&request.group_id))?;
     let (broker, group) = (&call.broker, Arc::<str>::from(request.group_id));
+    check_writable(broker)?;
     let progress = broker.shares.progress(&group).await.map_err(group_refusal)?;
     let find = |name: &str| -> Result<Uuid, Refusal> {
         call.authorize(Operation::Read, Resource::Topic(name))?;

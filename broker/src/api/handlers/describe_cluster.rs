@@ -1,13 +1,14 @@
-//! DescribeCluster (60), versions 0 to 2: the cluster is this node.
+//! DescribeCluster (60), versions 0 to 2: the brokers that have the client's listener.
 //!
-//! Asked for controllers (endpoint type 2) it answers MISMATCHED_ENDPOINT_TYPE, as any broker listener does. No node is
-//! ever fenced: whoever answers serves.
+//! Asked for controllers (endpoint type 2) it answers MISMATCHED_ENDPOINT_TYPE, as any broker listener does. A silent
+//! member of a replica set counts as fenced.
 
 use pillion_wire::ErrorCode;
 use pillion_wire::messages::describe_cluster::DescribeClusterBroker;
 use pillion_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
 
 use super::permitted_operations::on_cluster;
+use super::topology::{Node, Topology};
 use crate::api::dispatch::{Call, Flow};
 
 const BROKERS: i8 = 1;
@@ -31,16 +32,19 @@ pub(crate) fn handle(call: Call, request: DescribeClusterRequest) -> Flow {
             ..DescribeClusterResponse::default()
         });
     }
-    let listener = &call.session.listener;
+    let topology = Topology::new(broker, &call.session.listener);
+    let listed = |node: &Node| DescribeClusterBroker {
+        broker_id: node.id,
+        host: node.host.clone(),
+        port: node.port.into(),
+        is_fenced: node.is_silent,
+        ..DescribeClusterBroker::default()
+    };
+    let nodes = topology.nodes.iter().filter(|node| request.include_fenced_brokers || !node.is_silent);
     let response = DescribeClusterResponse {
         cluster_id: broker.cluster_id.clone(),
-        controller_id: broker.config.node_id,
-        brokers: vec![DescribeClusterBroker {
-            broker_id: broker.config.node_id,
-            host: listener.advertised_host.clone(),
-            port: i32::from(listener.advertised_port),
-            ..DescribeClusterBroker::default()
-        }],
+        controller_id: topology.controller_id(),
+        brokers: nodes.map(listed).collect(),
         cluster_authorized_operations: on_cluster(&call.access(), request.include_cluster_authorized_operations),
         ..DescribeClusterResponse::default()
     };

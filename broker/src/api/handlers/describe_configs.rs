@@ -115,7 +115,7 @@ fn topic(broker: &BrokerState, name: &str, inherited: &[Inherited]) -> Described
         DescribeConfigsResourceResult {
             name: key.name.to_owned(),
             config_source: if set.is_some() { SOURCE_TOPIC } else { inherited.source() },
-            value: Some(set.unwrap_or(&inherited.value).clone()),
+            value: Some(inherited.effective(set)),
             synonyms: own.into_iter().chain(inherited.synonyms.iter().cloned()).collect(),
             config_type: key.kind as i8,
             documentation: Some(key.documentation.to_owned()),

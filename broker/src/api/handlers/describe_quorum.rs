@@ -1,14 +1,17 @@
-//! DescribeQuorum (55), versions 0 to 2: who keeps the metadata: this node alone, in its catalogue.
+//! DescribeQuorum (55), versions 0 to 2: the nodes that store the catalogue.
 //!
 //! Kafka's name for the metadata's log is answered for, for that is what tools ask for; its end is the catalogue's.
+//! A replica set's in-sync members are shown as voters, and the others as observers whose position is unknown.
 
 use pillion_wire::ErrorCode;
 use pillion_wire::messages::describe_quorum::{Listener, Node, PartitionData, ReplicaState, TopicData, TopicRequest};
 use pillion_wire::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 
 use super::blocking;
+use super::topology::{self, Topology};
 use crate::api::dispatch::{Call, Flow};
 use crate::clock::now_ms;
+use crate::membership::Member;
 use crate::security::{Operation, Resource};
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
@@ -34,26 +37,37 @@ fn describe(call: &Call, request: &DescribeQuorumRequest) -> DescribeQuorumRespo
         return DescribeQuorumResponse { topics, ..DescribeQuorumResponse::default() };
     }
     let (broker, listener, now_ms) = (&call.broker, &call.session.listener, now_ms());
-    let (node_id, end) = (broker.config.node_id, broker.catalogue.end_offset());
-    let voter = ReplicaState {
-        replica_id: node_id,
-        replica_directory_id: broker.directory_id,
-        log_end_offset: end,
-        last_fetch_timestamp: now_ms,
-        last_caught_up_timestamp: now_ms,
+    let (topology, end) = (Topology::new(broker, listener), broker.catalogue.end_offset());
+    let state = |replica_id, replica_directory_id, log_end_offset, seen_ms| ReplicaState {
+        replica_id,
+        replica_directory_id,
+        log_end_offset,
+        last_fetch_timestamp: seen_ms,
+        last_caught_up_timestamp: seen_ms,
     };
-    let partition = PartitionData {
-        leader_id: node_id,
-        leader_epoch: broker.leader_epoch(),
-        high_watermark: end,
-        current_voters: vec![voter],
-        ..PartitionData::default()
+    let leader_id = topology.leader_id.unwrap_or(-1);
+    let mut partition =
+        PartitionData { leader_id, leader_epoch: topology.epoch, high_watermark: end, ..PartitionData::default() };
+    match broker.cluster.as_ref().map(|cluster| cluster.view()) {
+        None => partition.current_voters.push(state(broker.config.node_id, broker.directory_id, end, now_ms)),
+        Some(view) => {
+            for Member { node_id, directory_id, .. } in &view.members {
+                if view.in_sync.contains(node_id) {
+                    let seen_ms = if topology.eligible.contains(node_id) { -1 } else { now_ms };
+                    partition.current_voters.push(state(*node_id, *directory_id, end, seen_ms));
+                } else {
+                    partition.observers.push(state(*node_id, *directory_id, -1, -1));
+                }
+            }
+        }
+    }
+    let node = |topology::Node { id, host, port, .. }| Node {
+        node_id: id,
+        listeners: vec![Listener { name: listener.name.clone(), host, port }],
     };
-    let (host, port) = (listener.advertised_host.clone(), listener.advertised_port);
-    let listeners = vec![Listener { name: listener.name.clone(), host, port }];
     DescribeQuorumResponse {
         topics: vec![TopicData { topic_name: METADATA_TOPIC.to_owned(), partitions: vec![partition] }],
-        nodes: vec![Node { node_id, listeners }],
+        nodes: topology.nodes.into_iter().map(node).collect(),
         ..DescribeQuorumResponse::default()
     }
 }

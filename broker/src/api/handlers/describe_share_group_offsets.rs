@@ -15,6 +15,7 @@ use pillion_wire::messages::{DescribeShareGroupOffsetsRequest, DescribeShareGrou
 
 use super::waiting;
 use crate::api::dispatch::{Call, Flow};
+use crate::api::replica_set::{check_coordinator, commits_blocked};
 use crate::coordinator::share::coordinator::Progress;
 use crate::security::{Access, Operation, Resource};
 use crate::state::BrokerState;
@@ -41,6 +42,11 @@ pub(crate) fn handle(call: Call, request: DescribeShareGroupOffsetsRequest) -> F
 
 async fn describe(broker: &BrokerState, access: &Access, group: &RequestGroup) -> Result<Vec<TopicOffsets>, ErrorCode> {
     access.authorize(Operation::Describe, Resource::Group(&group.group_id))?;
+    check_coordinator(broker)?;
+    // The read waits for the acknowledgements that are not yet committed.
+    if commits_blocked(broker) {
+        return Err(ErrorCode::CoordinatorNotAvailable);
+    }
     let progress = broker.shares.progress(&Arc::from(group.group_id.as_str())).await?;
     let known = |progress: &Progress| PartitionOffset {
         partition_index: progress.partition,

@@ -11,11 +11,10 @@ use pillion_wire::messages::describe_topic_partitions::{
 };
 use pillion_wire::messages::{DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse};
 
-use super::metadata::replicas_of;
+use super::topology::Topology;
 use crate::api::dispatch::{Call, Flow};
 use crate::metadata::catalogue::{Topic, TopicsSnapshot};
 use crate::security::{Operation, Resource};
-use crate::state::BrokerState;
 use crate::storage::names::check_topic_name;
 
 /// Partitions of one page.
@@ -23,8 +22,8 @@ const PAGE_MAX: usize = 2_000;
 
 /// Answers.
 pub(crate) fn handle(call: Call, request: DescribeTopicPartitionsRequest) -> Flow {
-    let broker = &call.broker;
-    let topics = broker.topics.snapshot();
+    let topology = Topology::new(&call.broker, &call.session.listener);
+    let topics = call.broker.topics.snapshot();
     let names = match names(&request, &topics) {
         Ok(names) => names,
         Err(code) => return call.answer(&refused(&request, code)),
@@ -43,7 +42,7 @@ pub(crate) fn handle(call: Call, request: DescribeTopicPartitionsRequest) -> Flo
             continue;
         }
         let first = begin.filter(|cursor| cursor.topic_name == name).map_or(0, |cursor| cursor.partition_index);
-        if !page.add(broker, &topics, name, first) {
+        if !page.add(&topology, &topics, name, first) {
             break;
         }
     }
@@ -88,7 +87,7 @@ struct Page {
 
 impl Page {
     /// Adds a topic from a partition on; false when the page ends before the topic does.
-    fn add(&mut self, broker: &BrokerState, topics: &TopicsSnapshot, name: &str, first: i32) -> bool {
+    fn add(&mut self, topology: &Topology, topics: &TopicsSnapshot, name: &str, first: i32) -> bool {
         let cursor = |partition_index| Some(Cursor { topic_name: name.to_owned(), partition_index });
         if self.left == 0 {
             self.next = cursor(0);
@@ -102,7 +101,7 @@ impl Page {
         let shown: Vec<_> = shown.take(self.left).collect();
         self.left -= shown.len();
         let next = shown.last().map_or(first, |last| last + 1);
-        self.topics.push(describe(broker, topic, &shown));
+        self.topics.push(describe(topology, topic, &shown));
         if topic.partition(next).is_some() {
             self.next = cursor(next);
         }
@@ -110,20 +109,19 @@ impl Page {
     }
 }
 
-fn describe(broker: &BrokerState, topic: &Topic, indexes: &[i32]) -> DescribeTopicPartitionsResponseTopic {
-    let node = broker.config.node_id;
+fn describe(topology: &Topology, topic: &Topic, indexes: &[i32]) -> DescribeTopicPartitionsResponseTopic {
+    // As in Kafka, a partition without a leader has no error here.
+    let (leader_id, _) = topology.partition_leader(true);
     let partition = |index: &i32| {
-        let held = topic.partition(*index);
-        let (isr_nodes, offline_replicas) =
-            held.map_or_else(|| (vec![node], Vec::new()), |held| replicas_of(held, node));
+        let (isr_nodes, offline_replicas) = topology.in_sync_and_offline(topic.partition(*index).map(AsRef::as_ref));
         DescribeTopicPartitionsResponsePartition {
             partition_index: *index,
-            leader_id: node,
-            leader_epoch: broker.leader_epoch(),
-            replica_nodes: vec![node],
+            leader_id,
+            leader_epoch: topology.epoch,
+            replica_nodes: topology.replicas.clone(),
             isr_nodes,
             offline_replicas,
-            eligible_leader_replicas: Some(Vec::new()),
+            eligible_leader_replicas: Some(topology.eligible.clone()),
             last_known_elr: Some(Vec::new()),
             ..DescribeTopicPartitionsResponsePartition::default()
         }

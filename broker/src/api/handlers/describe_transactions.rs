@@ -11,6 +11,7 @@ use pillion_wire::messages::{DescribeTransactionsRequest, DescribeTransactionsRe
 
 use super::gathering::Gathering;
 use crate::api::dispatch::{Call, Flow};
+use crate::api::replica_set::readable;
 use crate::coordinator::transactions::record_codec::TransactionValue;
 use crate::coordinator::transactions::shard::TransactionShard;
 use crate::security::{Access, Operation, Resource};
@@ -30,7 +31,7 @@ pub(crate) fn handle(call: Call, mut request: DescribeTransactionsRequest) -> Fl
             states.put(place, refusal(transactional_id, denied.into()));
             continue;
         }
-        let shard = match call.broker.transactions.shard(&transactional_id) {
+        let shard = match readable(&call.broker, call.broker.transactions.shard(&transactional_id)) {
             _ if transactional_id.is_empty() => {
                 states.put(place, refusal(transactional_id, ErrorCode::InvalidRequest));
                 continue;

@@ -12,6 +12,7 @@ use super::fenced_since;
 use super::init_producer_id::fresh_producer_id;
 use crate::api::dispatch::{Call, Flow};
 use crate::api::network::Responder;
+use crate::api::replica_set::writable;
 use crate::coordinator::transactions::action::Answer;
 use crate::coordinator::transactions::event::{End, ProducerIdentity, Protocol};
 use crate::security::{Operation, Resource};
@@ -44,7 +45,7 @@ fn ask(
     let EndTxnRequest { producer_id: id, producer_epoch: epoch, committed: commit, .. } = request;
     let protocol = if version >= EPOCH_BUMP_SINCE { Protocol::EpochBump } else { Protocol::Classic };
     let of_broker = Arc::clone(&broker);
-    let shard = match of_broker.transactions.shard(&transactional_id) {
+    let shard = match writable(&of_broker, of_broker.transactions.shard(&transactional_id)) {
         Ok(shard) => shard,
         Err(error) => return responder.answer(&refusal(error)),
     };

@@ -1,16 +1,20 @@
 //! FindCoordinator (10), versions 0 to 6: which node coordinates a group, or a transactional id.
 //!
-//! It is this one. The first question makes the topic it is about, compacted: `__consumer_offsets` with
+//! It is the leader. The first question makes the topic it is about, compacted: `__consumer_offsets` with
 //! `offsets.topic.num.partitions` partitions, `__transaction_state` with `transaction.state.log.num.partitions`. The
-//! share coordinator is this node too, but only Kafka's brokers ask for it, so that creates nothing.
+//! share coordinator is the leader too, but only Kafka's brokers ask for it, so that creates nothing.
 
 use pillion_wire::ErrorCode;
 use pillion_wire::messages::find_coordinator::Coordinator;
 use pillion_wire::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 
-use super::blocking;
+use super::topology::{Node, Topology};
+use super::{blocking, waiting};
 use crate::api::dispatch::{Call, Flow};
-use crate::api::network::listener::Listener;
+use crate::api::forwarding::{self, SHORT_TIMEOUT};
+use crate::api::replica_set::is_leader;
+use crate::coordinator::groups::coordinator::OFFSETS_TOPIC;
+use crate::coordinator::transactions::coordinator::TRANSACTIONS_TOPIC;
 use crate::security::{Denied, Operation, Resource};
 
 const KEY_TYPE_GROUP: i8 = 0;
@@ -24,14 +28,25 @@ pub(crate) fn handle(call: Call, mut request: FindCoordinatorRequest) -> Flow {
     }
     let denials: Vec<_> =
         request.coordinator_keys.iter().map(|key| authorize(&call, request.key_type, key).err()).collect();
+    let leads = is_leader(&call.broker);
     let is_ready = match request.key_type {
-        KEY_TYPE_GROUP => call.broker.groups.is_leading(),
-        KEY_TYPE_TRANSACTION => call.broker.transactions.is_leading(),
+        KEY_TYPE_GROUP if leads => call.broker.groups.is_leading(),
+        KEY_TYPE_TRANSACTION if leads => call.broker.transactions.is_leading(),
+        KEY_TYPE_GROUP => call.broker.topics.by_name(OFFSETS_TOPIC).is_some(),
+        KEY_TYPE_TRANSACTION => call.broker.topics.by_name(TRANSACTIONS_TOPIC).is_some(),
         _ => true,
     };
     if is_ready || denials.iter().all(Option::is_some) {
         let response = respond(&call, &request, &denials, Ok(()));
         return call.answer(&response);
+    }
+    if !leads {
+        return waiting(async move {
+            // If the leader has not created the topic, it returns NOT_COORDINATOR, and the client asks again.
+            let _ = forwarding::attempt(&call, SHORT_TIMEOUT).await;
+            let response = respond(&call, &request, &denials, Ok(()));
+            call.answer(&response);
+        });
     }
     blocking(move || {
         let led = match request.key_type {
@@ -58,17 +73,21 @@ fn respond(
     denials: &[Option<Denied>],
     led: Result<(), ErrorCode>,
 ) -> FindCoordinatorResponse {
+    let topology = Topology::new(&call.broker, &call.session.listener);
+    let unavailable = |message| (ErrorCode::CoordinatorNotAvailable, message);
+    let leader = topology.leader().ok_or(unavailable("the replica set has no leader that serves this listener"));
     let outcome = match request.key_type {
-        KEY_TYPE_GROUP | KEY_TYPE_TRANSACTION => led.map_err(|error| {
-            (error, "the coordinator's internal topic cannot be created. See the broker's log for the cause")
-        }),
-        KEY_TYPE_SHARE if call.version() >= 6 => Ok(()),
+        KEY_TYPE_GROUP | KEY_TYPE_TRANSACTION if led.is_err() => {
+            Err(unavailable("the coordinator's internal topic cannot be created. See the broker's log for the cause"))
+        }
+        KEY_TYPE_GROUP | KEY_TYPE_TRANSACTION => leader,
+        KEY_TYPE_SHARE if call.version() >= 6 => leader,
         _ => Err((ErrorCode::InvalidRequest, "unknown coordinator key type")),
     };
     let mut coordinators = request.coordinator_keys.iter().zip(denials).map(|(key, denied)| {
         let message = denied.and_then(Denied::message).unwrap_or_default();
         let outcome = denied.map_or(outcome, |denied| Err((denied.into(), &message)));
-        coordinator(key, outcome, call.broker.config.node_id, &call.session.listener)
+        coordinator(key, outcome)
     });
     if call.version() >= 4 {
         return FindCoordinatorResponse { coordinators: coordinators.collect(), ..FindCoordinatorResponse::default() };
@@ -77,14 +96,14 @@ fn respond(
     FindCoordinatorResponse { error_code, error_message, node_id, host, port, ..FindCoordinatorResponse::default() }
 }
 
-fn coordinator(key: &str, outcome: Result<(), (ErrorCode, &str)>, node_id: i32, listener: &Listener) -> Coordinator {
+fn coordinator(key: &str, outcome: Result<&Node, (ErrorCode, &str)>) -> Coordinator {
     let key = key.to_owned();
     match outcome {
-        Ok(()) => Coordinator {
+        Ok(node) => Coordinator {
             key,
-            node_id,
-            host: listener.advertised_host.clone(),
-            port: i32::from(listener.advertised_port),
+            node_id: node.id,
+            host: node.host.clone(),
+            port: node.port.into(),
             error_code: ErrorCode::None.code(),
             error_message: None,
         },

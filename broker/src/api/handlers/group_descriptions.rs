@@ -9,6 +9,7 @@ use uuid::Uuid;
 use super::gathering::Gathering;
 use crate::api::dispatch::Call;
 use crate::api::network::Responder;
+use crate::api::replica_set::readable;
 use crate::coordinator::groups::action::Answer;
 use crate::coordinator::groups::modern::description::{DescribedMember, ModernDescription};
 use crate::coordinator::groups::modern::heartbeat::Refusal;
@@ -57,7 +58,7 @@ pub(super) fn describe(
             _ if !is_enabled => Err(ErrorCode::UnsupportedVersion),
             Err(denied) => Err(denied.into()),
             Ok(()) if group_id.is_empty() => Err(ErrorCode::InvalidGroupId),
-            Ok(()) => call.broker.groups.shard(&group_id),
+            Ok(()) => readable(&call.broker, call.broker.groups.shard(&group_id)),
         };
         match shard {
             Ok(shard) => {

@@ -10,16 +10,22 @@ use pillion_wire::messages::incremental_alter_configs::{
 use pillion_wire::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
 use super::config_resources::{
-    BROKER_LOGGER, Refusal, Resource, alter_broker, alter_group, alter_topic, authorize, coded, null_value, once,
-    resource_of, times_named,
+    BROKER_LOGGER, Refusal, Resource, alter_broker, alter_group, alter_member, alter_topic, authorize, coded,
+    null_value, once, resource_of, times_named,
 };
 use super::{blocking, broker_loggers};
 use crate::api::dispatch::{Call, Flow};
+use crate::api::forwarding;
+use crate::config::Scope;
 use crate::config::topic::ConfigChange;
 use crate::security::Operation;
 
 /// Changes the settings and answers once that is durable.
 pub(crate) fn handle(call: Call, request: IncrementalAlterConfigsRequest) -> Flow {
+    // Log levels belong to the process. Clients change them in requests of their own.
+    if call.may_forward() && request.resources.iter().any(|resource| resource.resource_type != BROKER_LOGGER) {
+        return forwarding::write(call);
+    }
     blocking(move || {
         let named = times_named(request.resources.iter().map(|one| (one.resource_type, one.resource_name.clone())));
         let answer = |resource: AlterConfigsResource| {
@@ -50,6 +56,9 @@ fn alter(call: &Call, resource: &AlterConfigsResource, validate_only: bool) -> R
             alter_topic(broker, topic, validate_only, |config| config.changed(changes, &defaults))
         }
         Resource::Group(group) => alter_group((broker, &call.access()), group, (changes, false), validate_only),
+        Resource::Member(node_id) => {
+            alter_member(broker, node_id, validate_only, |settings| settings.changed(Scope::ThisBroker, changes))
+        }
         Resource::Broker(scope) => {
             alter_broker(broker, scope, validate_only, |settings| settings.changed(scope, changes))
         }

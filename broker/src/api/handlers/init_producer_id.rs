@@ -9,9 +9,11 @@ use std::sync::Arc;
 use pillion_wire::ErrorCode;
 use pillion_wire::messages::{InitProducerIdRequest, InitProducerIdResponse};
 
-use super::{blocking, fenced_since};
+use super::{blocking, fenced_since, waiting};
 use crate::api::dispatch::{Call, Flow};
+use crate::api::forwarding::{self, SHORT_TIMEOUT};
 use crate::api::network::Responder;
+use crate::api::replica_set::{commits_blocked, is_leader, writable};
 use crate::coordinator::transactions::action::Answer;
 use crate::coordinator::transactions::event::{Init, ProducerIdentity};
 use crate::security::{Operation, Resource};
@@ -43,9 +45,20 @@ pub(crate) fn handle(call: Call, request: InitProducerIdRequest) -> Flow {
         asked.ask(None, call.responder);
         return Flow::Done;
     }
+    // Java's producer would look for the coordinator of its missing transactional id after the other coordinator errors.
+    let retry_later = ErrorCode::CoordinatorLoadInProgress;
+    if !is_leader(&call.broker) {
+        return waiting(async move {
+            match forwarding::attempt(&call, SHORT_TIMEOUT).await {
+                Ok(reply) => reply.relay(call.responder),
+                Err(_) => call.responder.answer(&refusal(retry_later)),
+            }
+        });
+    }
     blocking(move || {
         let response = match fresh_producer_id(&call.broker) {
             Ok(producer_id) => InitProducerIdResponse { producer_id, producer_epoch: 0, ..Default::default() },
+            Err(_) if call.broker.cluster.is_some() => refusal(retry_later),
             Err(error) => refusal(error),
         };
         call.answer(&response);
@@ -65,7 +78,7 @@ impl Asked {
     /// Asks the coordinator, and once more with an id if it needs one.
     fn ask(self, fresh_producer_id: Option<i64>, responder: Responder) {
         let broker = Arc::clone(&self.broker);
-        let shard = match broker.transactions.shard(&self.transactional_id) {
+        let shard = match writable(&broker, broker.transactions.shard(&self.transactional_id)) {
             Ok(shard) => shard,
             Err(error) => return responder.answer(&refusal(error)),
         };
@@ -99,6 +112,9 @@ impl Asked {
 /// # Errors
 /// COORDINATOR_NOT_AVAILABLE when ids cannot be made durable.
 pub(super) fn fresh_producer_id(broker: &BrokerState) -> Result<i64, ErrorCode> {
+    if commits_blocked(broker) {
+        return broker.catalogue.reserved_producer_id().ok_or(ErrorCode::CoordinatorNotAvailable);
+    }
     broker.catalogue.next_producer_id().map_err(|error| {
         tracing::error!(%error, "cannot write the allocated producer ids to disk");
         ErrorCode::CoordinatorNotAvailable

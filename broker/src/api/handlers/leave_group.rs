@@ -9,6 +9,7 @@ use pillion_wire::messages::{LeaveGroupRequest, LeaveGroupResponse};
 
 use crate::api::dispatch::{Call, Flow};
 use crate::api::network::Responder;
+use crate::api::replica_set::readable;
 use crate::coordinator::groups::action::Answer;
 use crate::coordinator::groups::event::{Leave, LeavingMember, WaiterId};
 use crate::security::{Operation, Resource};
@@ -26,7 +27,7 @@ pub(crate) fn handle(call: Call, request: LeaveGroupRequest) -> Flow {
         ..3 => vec![MemberIdentity { member_id: request.member_id, ..MemberIdentity::default() }],
         _ => request.members,
     };
-    let shard = match call.broker.groups.shard(&group_id) {
+    let shard = match readable(&call.broker, call.broker.groups.shard(&group_id)) {
         Ok(_) if group_id.is_empty() => Err(ErrorCode::InvalidGroupId),
         found => found,
     };

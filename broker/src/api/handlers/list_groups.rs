@@ -11,6 +11,8 @@ use pillion_wire::messages::list_groups::ListedGroup;
 use pillion_wire::messages::{ListGroupsRequest, ListGroupsResponse};
 
 use crate::api::dispatch::{Call, Flow};
+use crate::api::replica_set::check_listing;
+use crate::coordinator::groups::coordinator::OFFSETS_TOPIC;
 use crate::coordinator::groups::description::GroupType;
 use crate::security::{Operation, Resource};
 
@@ -25,6 +27,7 @@ pub(crate) fn handle(call: Call, request: ListGroupsRequest) -> Flow {
 
 /// Names are compared without regard to case, as in Kafka; those of no state or type match nothing.
 fn list(call: &Call, request: &ListGroupsRequest) -> Result<Vec<ListedGroup>, ErrorCode> {
+    check_listing(&call.broker, OFFSETS_TOPIC, call.broker.groups.is_leading())?;
     let is_wanted = |wanted: &[String], name: &str| {
         wanted.is_empty() || wanted.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(name))
     };

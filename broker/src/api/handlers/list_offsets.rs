@@ -18,6 +18,7 @@ use pillion_wire::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use super::blocking;
 use super::leader_epoch::check_leader_epoch;
 use crate::api::dispatch::{Call, Flow};
+use crate::api::replica_set::check_leader;
 use crate::partition::{Isolation, Partition};
 use crate::security::{Operation, Resource};
 use crate::storage::log::TimestampedOffset;
@@ -60,6 +61,7 @@ fn list(call: &Call, request: &ListOffsetsRequest) -> ListOffsetsResponse {
                 })
                 .and_then(|()| held.ok_or(ErrorCode::UnknownTopicOrPartition))
                 .and_then(|held| {
+                    check_leader(broker)?;
                     check_leader_epoch(partition.current_leader_epoch, broker.leader_epoch())?;
                     let found = find(held, partition.timestamp, Isolation::from_level(request.isolation_level));
                     found.map(|(found, epoch)| (found, epoch.unwrap_or(broker.leader_epoch())))

@@ -1,4 +1,4 @@
-//! ListPartitionReassignments (46), version 0: partitions on their way to other nodes: none, on one node.
+//! ListPartitionReassignments (46), version 0: there are none, because every node has every partition.
 
 use pillion_wire::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
 

@@ -13,7 +13,9 @@ use regex_lite::{Regex, RegexBuilder};
 
 use super::gathering::Gathering;
 use crate::api::dispatch::{Call, Flow};
+use crate::api::replica_set::{check_listing, readable};
 use crate::clock::now_ms;
+use crate::coordinator::transactions::coordinator::TRANSACTIONS_TOPIC;
 use crate::coordinator::transactions::shard::{Listed, TransactionShard};
 use crate::coordinator::transactions::state::TransactionState;
 use crate::security::{Access, Operation, Resource};
@@ -45,6 +47,12 @@ pub(crate) fn handle(call: Call, request: ListTransactionsRequest) -> Flow {
         },
         Some(_) => return call.answer(&refusal(ErrorCode::InvalidRegularExpression)),
     };
+    let coordinator = &call.broker.transactions;
+    let listable = check_listing(&call.broker, TRANSACTIONS_TOPIC, coordinator.is_leading())
+        .and_then(|()| coordinator.shards().try_for_each(|shard| readable(&call.broker, Ok(shard)).map(|_| ())));
+    if let Err(error) = listable {
+        return call.answer(&refusal(error));
+    }
     let unknown_state_filters =
         request.state_filters.iter().filter(|name| TransactionState::of_name(name).is_none()).cloned().collect();
     let filter = Arc::new(Filter {

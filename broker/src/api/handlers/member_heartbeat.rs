@@ -6,6 +6,7 @@ use pillion_wire::ErrorCode;
 
 use crate::api::dispatch::Call;
 use crate::api::network::Responder;
+use crate::api::replica_set::readable;
 use crate::coordinator::groups::action::Answer;
 use crate::coordinator::groups::limits::{MEMBER_METADATA_BYTES_MAX, TEXT_BYTES_MAX};
 use crate::coordinator::groups::modern::heartbeat::{HeartbeatAnswer, MemberHeartbeat, Refusal};
@@ -65,7 +66,7 @@ pub(super) fn submit(
     answer: fn(Responder, Result<HeartbeatAnswer, Refusal>),
 ) {
     let responder = call.responder;
-    let shard = match call.broker.groups.shard(group.0) {
+    let shard = match readable(&call.broker, call.broker.groups.shard(group.0)) {
         Ok(shard) => shard,
         Err(error) => return answer(responder, Err(error.into())),
     };

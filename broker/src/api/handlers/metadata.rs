@@ -1,6 +1,6 @@
 //! Metadata (3), versions 0 to 13: brokers, topics, partitions and leaders.
 //!
-//! This node leads everything, under the address of the listener the question came by. Unknown topics are made when
+//! One node leads everything, and addresses are those of the client's listener. The leader creates unknown topics when
 //! the client and `auto.create.topics.enable` allow it, after they were answered as unknown: so does Kafka, and clients
 //! ask again. Whoever looks whether a topic is gone hears that it is. A topic named twice is described once. Versions
 //! 10 and 11 have topics' ids but cannot be asked by them. A topic that the broker's limits have no room for is reported
@@ -15,9 +15,12 @@ use pillion_wire::messages::metadata::{
 };
 use pillion_wire::messages::{MetadataRequest, MetadataResponse};
 
-use super::blocking;
 use super::permitted_operations::{NOT_ASKED, on_cluster};
+use super::topology::{Node, Topology};
+use super::{blocking, waiting};
 use crate::api::dispatch::{Call, Flow};
+use crate::api::forwarding::{self, SHORT_TIMEOUT};
+use crate::api::replica_set::{commits_blocked, is_leader};
 use crate::config::topic::TopicConfig;
 use crate::metadata::catalogue::Topic;
 use crate::partition::Partition;
@@ -26,6 +29,9 @@ use crate::state::{BrokerState, TopicAdmission, TopicChangeError, TopicRefusal, 
 use crate::storage::in_words;
 use crate::storage::names::check_topic_name;
 use crate::storage::names::is_reserved;
+
+/// The first version that knows LISTENER_NOT_FOUND.
+const LISTENER_ERROR_SINCE: i16 = 6;
 
 /// Answers at once, and makes topics before the connection's next request.
 pub(crate) fn handle(call: Call, request: MetadataRequest) -> Flow {
@@ -43,8 +49,15 @@ pub(crate) fn handle(call: Call, request: MetadataRequest) -> Flow {
             topic.topic_authorized_operations = NOT_ASKED;
         }
     }
-    if missing.is_empty() {
+    if missing.is_empty() || commits_blocked(&call.broker) {
         return call.answer(&response);
+    }
+    if !is_leader(&call.broker) {
+        return waiting(async move {
+            // The client asks again while its topics are unknown.
+            let _ = forwarding::attempt(&call, SHORT_TIMEOUT).await;
+            call.answer(&response);
+        });
     }
     blocking(move || {
         let broker = Arc::clone(&call.broker);
@@ -119,14 +132,15 @@ fn missing_topics<'a>(
 
 fn describe(call: &Call, access: &Access, request: &MetadataRequest) -> MetadataResponse {
     let broker = &call.broker;
-    let listener = &call.session.listener;
+    let topology = Topology::new(broker, &call.session.listener);
+    let describe_topic = |topic: &Arc<Topic>| describe_topic(&topology, call.version(), topic);
     let topics = broker.topics.snapshot();
     let all = request.topics.is_none() || (call.version() == 0 && request.topics.as_ref().is_some_and(Vec::is_empty));
     let mut seen = HashSet::new();
     let mut topics: Vec<_> = if all {
         let visible =
             topics.all().filter(|topic| access.is_allowed_quietly(Operation::Describe, Resource::Topic(&topic.name)));
-        visible.map(|topic| describe_topic(broker, topic)).collect()
+        visible.map(describe_topic).collect()
     } else {
         let describe = |asked: &MetadataRequestTopic| {
             let name = asked.name.as_deref().filter(|_| asked.topic_id.is_nil());
@@ -137,7 +151,7 @@ fn describe(call: &Call, access: &Access, request: &MetadataRequest) -> Metadata
             let found = found.filter(|_| !is_denied);
             let key = found.map_or_else(|| (asked.topic_id, asked.name.clone()), |topic| (topic.id, None));
             seen.insert(key).then(|| match found {
-                Some(topic) => describe_topic(broker, topic),
+                Some(topic) => describe_topic(topic),
                 None if is_denied => MetadataResponseTopic {
                     error_code: ErrorCode::TopicAuthorizationFailed.code(),
                     name: name.map(str::to_owned),
@@ -156,39 +170,34 @@ fn describe(call: &Call, access: &Access, request: &MetadataRequest) -> Metadata
         }
     }
     let cluster_authorized_operations = on_cluster(access, request.include_cluster_authorized_operations);
+    let listed = |node: &Node| MetadataResponseBroker {
+        node_id: node.id,
+        host: node.host.clone(),
+        port: node.port.into(),
+        rack: None,
+    };
     MetadataResponse {
-        brokers: vec![MetadataResponseBroker {
-            node_id: broker.config.node_id,
-            host: listener.advertised_host.clone(),
-            port: i32::from(listener.advertised_port),
-            rack: None,
-        }],
+        brokers: topology.brokers().map(listed).collect(),
         cluster_id: Some(broker.cluster_id.clone()),
-        controller_id: broker.config.node_id,
+        controller_id: topology.controller_id(),
         topics,
         cluster_authorized_operations,
         ..MetadataResponse::default()
     }
 }
 
-/// The replicas that are in sync, and those that are offline. The only one leads all the same: whoever asks it is told
-/// that the disk is why, where a partition without a leader, as Kafka's is then, is asked for again and again in silence.
-pub(super) fn replicas_of(partition: &Partition, node: i32) -> (Vec<i32>, Vec<i32>) {
-    if partition.is_closed() { (Vec::new(), vec![node]) } else { (vec![node], Vec::new()) }
-}
-
-fn describe_topic(broker: &BrokerState, topic: &Arc<Topic>) -> MetadataResponseTopic {
-    let node = broker.config.node_id;
+fn describe_topic(topology: &Topology, version: i16, topic: &Topic) -> MetadataResponseTopic {
+    let (leader_id, error) = topology.partition_leader(version >= LISTENER_ERROR_SINCE);
     let partition = |held: &Partition| {
-        let (isr_nodes, offline_replicas) = replicas_of(held, node);
+        let (isr_nodes, offline_replicas) = topology.in_sync_and_offline(Some(held));
         MetadataResponsePartition {
+            error_code: error.code(),
             partition_index: held.index(),
-            leader_id: node,
-            leader_epoch: broker.leader_epoch(),
-            replica_nodes: vec![node],
+            leader_id,
+            leader_epoch: topology.epoch,
+            replica_nodes: topology.replicas.clone(),
             isr_nodes,
             offline_replicas,
-            ..MetadataResponsePartition::default()
         }
     };
     MetadataResponseTopic {

@@ -14,6 +14,7 @@ use pillion_wire::messages::{OffsetCommitRequest, OffsetCommitResponse};
 use super::commit_outcome::{AskedPartition, AskedTopic, Naming, Outcome, TopicResult, deny, fill, sort};
 use crate::api::dispatch::{Call, Flow};
 use crate::api::network::Responder;
+use crate::api::replica_set::writable;
 use crate::coordinator::groups::action::Answer;
 use crate::coordinator::groups::event::{Commit, WaiterId};
 use crate::security::{Operation, Resource};
@@ -38,7 +39,7 @@ pub(crate) fn handle(call: Call, request: OffsetCommitRequest) -> Flow {
         return Flow::Done;
     }
     let group_id: Arc<str> = Arc::from(request.group_id);
-    let shard = match call.broker.groups.shard(&group_id) {
+    let shard = match writable(&call.broker, call.broker.groups.shard(&group_id)) {
         Ok(shard) => shard,
         Err(error) => {
             answer(responder, outcomes, Err(error));

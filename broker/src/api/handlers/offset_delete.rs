@@ -13,6 +13,7 @@ use pillion_wire::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 
 use crate::api::dispatch::{Call, Flow};
 use crate::api::network::Responder;
+use crate::api::replica_set::writable;
 use crate::coordinator::groups::action::Answer;
 use crate::coordinator::groups::event::{DeleteOffsets, WaiterId};
 use crate::security::{Operation, Resource};
@@ -42,7 +43,7 @@ pub(crate) fn handle(call: Call, request: OffsetDeleteRequest) -> Flow {
     }
     let responder = call.responder;
     let group_id: Arc<str> = Arc::from(request.group_id);
-    let shard = match call.broker.groups.shard(&group_id) {
+    let shard = match writable(&call.broker, call.broker.groups.shard(&group_id)) {
         Ok(_) if group_id.is_empty() => Err(ErrorCode::InvalidGroupId),
         found => found,
     };

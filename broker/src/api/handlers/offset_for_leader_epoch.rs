@@ -9,12 +9,13 @@ use pillion_wire::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochRe
 
 use super::leader_epoch::check_leader_epoch;
 use crate::api::dispatch::{Call, Flow};
+use crate::api::replica_set::check_leader;
 use crate::metadata::catalogue::Topic;
 use crate::security::{Operation, Resource};
 
 /// Answers.
 pub(crate) fn handle(call: Call, request: OffsetForLeaderEpochRequest) -> Flow {
-    let leader_epoch = call.broker.leader_epoch();
+    let leader_epoch = check_leader(&call.broker).map(|()| call.broker.leader_epoch());
     let access = call.access();
     let is_broker = access.is_allowed_quietly(Operation::ClusterAction, Resource::Cluster);
     let topics = request.topics.into_iter().map(|asked| {
@@ -40,10 +41,11 @@ pub(crate) fn handle(call: Call, request: OffsetForLeaderEpochRequest) -> Flow {
 fn end_of_epoch(
     topic: Option<&Topic>,
     asked: &OffsetForLeaderPartition,
-    leader_epoch: i32,
+    leader_epoch: Result<i32, ErrorCode>,
 ) -> Result<(i32, i64), ErrorCode> {
     let partition = topic.and_then(|topic| topic.partition(asked.partition));
     let partition = partition.ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    let leader_epoch = leader_epoch?;
     check_leader_epoch(asked.current_leader_epoch, leader_epoch)?;
     if partition.is_offline() {
         return Err(ErrorCode::KafkaStorageError);

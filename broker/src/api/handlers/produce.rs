@@ -1,44 +1,50 @@
 //! Produce (0), versions 3 to 13 (advertised from 0): appends one batch to each partition.
 //!
 //! Batches are written inline on the worker that read them, unless the disk is slow or they must be decompressed or
-//! compressed first. acks=all is answered by the sync thread that made the last of its batches durable; acks=1 after
+//! compressed first. acks=all is answered by the thread that committed the last of its batches (`pending`); acks=1 after
 //! the write; acks=0 not at all, and an error then closes the connection. A client may send the next request before the
 //! last is answered; answers keep the order. What a transactional batch is asked for is in `transactional`. Left out: a
 //! retry's `log_append_time_ms` is its own, not the first one's.
 
+mod pending;
 mod transactional;
 
 use std::sync::{Arc, LazyLock};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use parking_lot::Mutex;
 use pillion_wire::messages::produce::{
-    BatchIndexAndErrorMessage, PartitionProduceData, PartitionProduceResponse, TopicProduceData, TopicProduceResponse,
+    BatchIndexAndErrorMessage, NodeEndpoint, PartitionProduceData, PartitionProduceResponse, TopicProduceData,
+    TopicProduceResponse,
 };
 use pillion_wire::messages::{ProduceRequest, ProduceResponse};
 use pillion_wire::records::{BatchHeader, TimestampType};
 use pillion_wire::{ErrorCode, Records};
 use tokio::sync::Semaphore;
 
+use super::topology::{is_misdirected, name_leader};
 use super::{off_the_loop, waiting};
 use crate::api::dispatch::{Call, Flow};
-use crate::api::network::Responder;
+use crate::api::replica_set::{check_leader, commits_blocked, has_enough_replicas, is_leader, min_in_sync};
 use crate::clock::now_ms;
 use crate::metadata::catalogue::Topic;
 use crate::partition::validate::{Admission, Allowance, Rejection, admit};
-use crate::partition::{AppendError, Partition, SyncGroup};
+use crate::partition::{Partition, SyncGroup};
 use crate::security::{Access, Denied, Operation, Resource};
 use crate::spans;
 use crate::state::BrokerState;
 use crate::storage::decompression::WAIT_MAX;
 use crate::storage::log::Appended;
+pub(crate) use pending::ProduceTimeouts;
+use pending::{Awaited, answer_when_durable};
 use transactional::Gate;
 
 /// Records at fault that an answer names, all batches together: a hundred bytes can hold thousands of them.
 const RECORDS_NAMED_MAX: usize = 1_000;
 /// The first version that names topics by id.
 const BY_ID: i16 = 13;
+/// The first version whose responses name the leader (KIP-951).
+const LEADERS_SINCE: i16 = 10;
 const ACKS_ALL: i16 = -1;
 const ACKS_NONE: i16 = 0;
 const ACKS_LEADER: i16 = 1;
@@ -63,8 +69,8 @@ enum Way {
 
 /// Appends at once, unless the disk is behind.
 pub(crate) fn handle(call: Call, request: ProduceRequest) -> Flow {
-    if let Err(denied) = transactional::authorize(&call, &request) {
-        produce(call, request, Gate::Denied(denied), Instant::now());
+    if let Some(gate) = closed_gate(&call, &request) {
+        produce(call, request, gate, Instant::now());
         return Flow::Done;
     }
     let way = request.topic_data.iter().fold(Way::Inline, |way, data| way.and(way_of(&call, data)));
@@ -77,7 +83,10 @@ pub(crate) fn handle(call: Call, request: ProduceRequest) -> Flow {
                 produce(call, request, gate, Instant::now());
                 Flow::Done
             }
-            Err(addition) => waiting(async move { go(way, call, request, Gate::after(addition).await).await }),
+            Err(addition) => waiting(async move {
+                let gate = within_timeout(&call, &request, Gate::after(addition)).await;
+                go(way, call, request, gate).await;
+            }),
         };
     }
     waiting(async move {
@@ -85,11 +94,36 @@ pub(crate) fn handle(call: Call, request: ProduceRequest) -> Flow {
             call.broker.partitions.dirty.below_limit(call.bytes()).await;
         }
         let gate = match addition {
-            Some(addition) => addition.take_in(&call.broker).await,
+            Some(addition) => within_timeout(&call, &request, addition.take_in(&call.broker)).await,
             None => Gate::Verify,
         };
         go(way, call, request, gate).await;
     })
+}
+
+/// The reason to refuse all batches of a request before its transaction's coordinator is asked.
+fn closed_gate(call: &Call, request: &ProduceRequest) -> Option<Gate> {
+    if let Err(denied) = transactional::authorize(call, request) {
+        return Some(Gate::Denied(denied));
+    }
+    if let Err(error) = check_leader(&call.broker) {
+        return Some(Gate::Unavailable(error));
+    }
+    let is_blocked = request.transactional_id.is_some() && commits_blocked(&call.broker);
+    is_blocked.then_some(Gate::Unavailable(ErrorCode::NotEnoughReplicas))
+}
+
+/// The time that a request may wait for followers. A single node has none, and waits for its disk however long it takes.
+fn timeout(call: &Call, timeout_ms: i32) -> Option<Duration> {
+    call.broker.cluster.as_ref().map(|_| Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)))
+}
+
+async fn within_timeout(call: &Call, request: &ProduceRequest, gate: impl Future<Output = Gate>) -> Gate {
+    let Some(timeout) = timeout(call, request.timeout_ms) else { return gate.await };
+    match tokio::time::timeout(timeout, gate).await {
+        _ if !is_leader(&call.broker) => Gate::Unavailable(ErrorCode::NotLeaderOrFollower),
+        outcome => outcome.unwrap_or(Gate::Unavailable(ErrorCode::RequestTimedOut)),
+    }
 }
 
 /// With a memory budget, a request waits at most [`WAIT_MAX`] for its turn and its memory together. After that, its
@@ -205,7 +239,9 @@ fn produce(call: Call, request: ProduceRequest, gate: Gate, deadline: Instant) {
                     spans.extend(span);
                     let log_start_offset = partition.offsets().log_start_offset;
                     let awaited = addition.clone().into_iter().chain([(partition, next_offset)]);
-                    appended.extend(awaited.map(|(log, end)| (responses.len(), partition_responses.len(), log, end)));
+                    let (place, copies) =
+                        ((responses.len(), partition_responses.len()), copies(&call, topic.as_deref()));
+                    appended.extend(awaited.map(|(log, end)| Awaited { place, log, end, copies }));
                     PartitionProduceResponse {
                         index,
                         base_offset,
@@ -218,20 +254,34 @@ fn produce(call: Call, request: ProduceRequest, gate: Gate, deadline: Instant) {
         }
         responses.push(TopicProduceResponse { name: data.name, topic_id: data.topic_id, partition_responses });
     }
-    respond(call.responder, request.acks, ProduceResponse { responses, ..ProduceResponse::default() }, appended);
+    let response = ProduceResponse { responses, ..ProduceResponse::default() };
+    respond(call, (request.acks, request.timeout_ms), response, appended);
     // Behind the answer in the partition's order, too.
     spans.into_iter().for_each(spans::Written::finish_when_durable);
 }
 
-fn respond(
-    responder: Responder,
-    acks: i16,
-    response: ProduceResponse,
-    appended: Vec<(usize, usize, Arc<Partition>, i64)>,
-) {
+/// The copies that a topic needs, if it has raised `min.insync.replicas` above the floor that every commit reaches.
+fn copies(call: &Call, topic: Option<&Topic>) -> Option<usize> {
+    let view = call.broker.cluster.as_ref()?.view();
+    let copies = min_in_sync(&call.broker, &view, topic?.config.min_insync_replicas() as usize);
+    (copies > view.floor).then_some(copies)
+}
+
+fn respond(call: Call, (acks, timeout_ms): (i16, i32), mut response: ProduceResponse, appended: Vec<Awaited>) {
+    let timeout = timeout(&call, timeout_ms);
+    if call.broker.cluster.is_some() && call.version() >= LEADERS_SINCE {
+        let (broker, listener) = (&call.broker, &call.session.listener);
+        name_leader!(response, partition_responses, |result| is_misdirected(result.error_code), broker, listener);
+    }
+    let responder = call.responder;
     let mut results = response.responses.iter().flat_map(|topic| &topic.partition_responses);
     match acks {
-        ACKS_ALL => answer_when_durable(responder, response, appended),
+        ACKS_ALL => {
+            let pending = answer_when_durable(responder, response, appended, &call.broker.partitions);
+            if let Some((pending, timeout)) = pending.zip(timeout) {
+                call.resources.produce_timeouts.watch(&pending, timeout);
+            }
+        }
         ACKS_NONE if results.any(|result| result.error_code != 0) => responder.close(),
         ACKS_NONE => responder.silent(),
         _ => responder.answer(&response),
@@ -265,6 +315,10 @@ fn append(
         Some(Records::Bytes(bytes)) => bytes,
         _ => Bytes::new(),
     };
+    if let Some(code) = unavailability(call, topic, acks, gate) {
+        BatchHeader::parse(&records).iter().for_each(|header| partition.note_refusal(header));
+        return refuse(code, explanation(code));
+    }
     let admission = admission(call, topic);
     let allowance = Allowance { pool: &call.broker.partitions.decompression, deadline };
     let (header, batch) = match admit(&records, &admission, allowance) {
@@ -294,13 +348,35 @@ fn append(
             log_append_time_ms,
         },
         Err((code, message)) => {
-            if code == ErrorCode::KafkaStorageError {
+            if matches!(code, ErrorCode::KafkaStorageError | ErrorCode::NotEnoughReplicas) {
                 partition.note_refusal(&header);
+            }
+            if code == ErrorCode::KafkaStorageError {
                 tracing::warn!(topic = %topic.name, partition = index, error = message, "cannot append a batch");
             }
             refuse(code, Some(message))
         }
     }
+}
+
+/// The reason that a replica set cannot take a topic's batches at the moment.
+fn unavailability(call: &Call, topic: &Topic, acks: i16, gate: Gate) -> Option<ErrorCode> {
+    match gate {
+        Gate::Unavailable(code) => Some(code),
+        _ if acks == ACKS_ALL && !has_enough_replicas(&call.broker, Some(topic)) => Some(ErrorCode::NotEnoughReplicas),
+        _ => None,
+    }
+}
+
+fn explanation(code: ErrorCode) -> Option<String> {
+    let message = match code {
+        ErrorCode::NotEnoughReplicas | ErrorCode::NotEnoughReplicasAfterAppend => {
+            "too few members of the replica set are in sync. Check `pillion cluster status` and min.insync.replicas"
+        }
+        ErrorCode::RequestTimedOut => "a follower has not acknowledged in time. Check `pillion cluster status`",
+        _ => return None,
+    };
+    Some(message.to_owned())
 }
 
 fn admission(call: &Call, topic: &Topic) -> Admission {
@@ -340,42 +416,4 @@ fn rejected(index: i32, rejection: Rejection) -> PartitionProduceResponse {
     };
     let record_errors = rejection.records.iter().copied().map(of_record).collect();
     PartitionProduceResponse { record_errors, ..refusal(index, rejection.code, Some(rejection.message.clone())) }
-}
-
-/// An answer that some partitions' syncs still have to confirm.
-struct Pending {
-    responder: Option<Responder>,
-    response: ProduceResponse,
-    waiting: usize,
-}
-
-/// Answers once every batch is durable or failed; each is named by its place in the response.
-fn answer_when_durable(
-    responder: Responder,
-    response: ProduceResponse,
-    appended: Vec<(usize, usize, Arc<Partition>, i64)>,
-) {
-    if appended.is_empty() {
-        return responder.answer(&response);
-    }
-    let waiting = appended.len();
-    let pending = Arc::new(Mutex::new(Pending { responder: Some(responder), response, waiting }));
-    for (topic, place, partition, next_offset) in appended {
-        let pending = Arc::clone(&pending);
-        partition.answer_when_durable(next_offset, Box::new(move |result| settle(&pending, topic, place, result)));
-    }
-}
-
-fn settle(pending: &Mutex<Pending>, topic: usize, place: usize, result: Result<(), AppendError>) {
-    let mut pending = pending.lock();
-    if let Err(error) = result {
-        let response = &mut pending.response.responses[topic].partition_responses[place];
-        *response = refusal(response.index, (&error).into(), Some(error.to_string()));
-    }
-    pending.waiting -= 1;
-    if pending.waiting == 0
-        && let Some(responder) = pending.responder.take()
-    {
-        responder.answer(&pending.response);
-    }
 }

@@ -6,12 +6,16 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use pillion_wire::ErrorCode;
-use pillion_wire::messages::share_acknowledge::{AcknowledgementBatch, PartitionData, ShareAcknowledgeTopicResponse};
+use pillion_wire::messages::share_acknowledge::{
+    AcknowledgementBatch, NodeEndpoint, PartitionData, ShareAcknowledgeTopicResponse,
+};
 use pillion_wire::messages::{ShareAcknowledgeRequest, ShareAcknowledgeResponse};
 use uuid::Uuid;
 
 use super::share_sessions::{CLOSE, PartitionId, SessionKey};
+use super::topology::{is_misdirected, name_leader};
 use crate::api::dispatch::{Call, Flow};
+use crate::api::replica_set::{has_enough_replicas, is_leader};
 use crate::coordinator::share::coordinator::{Member, Pending};
 use crate::coordinator::share::key::ShareKey;
 use crate::coordinator::share::{Refusal, acknowledgement};
@@ -45,6 +49,7 @@ pub(crate) fn handle(call: Call, request: ShareAcknowledgeRequest) -> Flow {
         call.broker.shares.release(&member);
     }
     let (acquisition_lock_timeout_ms, responder) = (lock_timeout_ms(&call.broker, &member), call.responder);
+    let (broker, listener) = (call.broker, call.session.listener);
     tokio::spawn(async move {
         let partitions = applied.outcomes().await.into_iter().map(|((topic_id, partition_index), outcome)| {
             let (error_code, error_message) = coded(outcome);
@@ -52,7 +57,9 @@ pub(crate) fn handle(call: Call, request: ShareAcknowledgeRequest) -> Flow {
         });
         let responses =
             by_topic(partitions, |topic_id, partitions| ShareAcknowledgeTopicResponse { topic_id, partitions });
-        responder.answer(&ShareAcknowledgeResponse { acquisition_lock_timeout_ms, responses, ..Default::default() });
+        let mut response = ShareAcknowledgeResponse { acquisition_lock_timeout_ms, responses, ..Default::default() };
+        name_leader!(response, partitions, |data| is_misdirected(data.error_code), &broker, &listener);
+        responder.answer(&response);
     });
     Flow::Done
 }
@@ -63,11 +70,20 @@ pub(super) struct Readable {
     access: Access,
     /// Each topic is authorized once.
     is_allowed: HashMap<Uuid, bool>,
+    /// The reason that this member serves no share partition at the moment.
+    pub(super) unavailable: Option<Refusal>,
 }
 
 impl Readable {
     pub(super) fn new(call: &Call) -> Self {
-        Self { topics: call.broker.topics.snapshot(), access: call.access(), is_allowed: HashMap::new() }
+        let unavailable = if !is_leader(&call.broker) {
+            Some((ErrorCode::NotLeaderOrFollower, "this broker is not the leader"))
+        } else if !has_enough_replicas(&call.broker, None) {
+            Some((ErrorCode::CoordinatorNotAvailable, "too few members are in sync to store acknowledgements"))
+        } else {
+            None
+        };
+        Self { topics: call.broker.topics.snapshot(), access: call.access(), is_allowed: HashMap::new(), unavailable }
     }
 
     pub(super) fn find(&mut self, (topic_id, index): PartitionId) -> Result<Arc<Partition>, Refusal> {
@@ -76,7 +92,9 @@ impl Readable {
         if !*self.is_allowed.entry(topic_id).or_insert_with(authorize) {
             return Err((ErrorCode::TopicAuthorizationFailed, "the principal needs the Read permission on the topic"));
         }
-        topic.partition(index).cloned().ok_or((ErrorCode::UnknownTopicOrPartition, "the topic has no such partition"))
+        let partition =
+            topic.partition(index).ok_or((ErrorCode::UnknownTopicOrPartition, "the topic has no such partition"))?;
+        self.unavailable.map_or_else(|| Ok(Arc::clone(partition)), Err)
     }
 }
 

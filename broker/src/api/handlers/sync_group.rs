@@ -10,6 +10,7 @@ use pillion_wire::messages::{SyncGroupRequest, SyncGroupResponse};
 use crate::accounting::Charge;
 use crate::api::dispatch::{Call, Flow};
 use crate::api::network::Responder;
+use crate::api::replica_set::writable;
 use crate::coordinator::groups::action::{Answer, SyncAnswer};
 use crate::coordinator::groups::event::{Sync, WaiterId};
 use crate::security::{Operation, Resource};
@@ -24,7 +25,7 @@ pub(crate) fn handle(call: Call, request: SyncGroupRequest) -> Flow {
     let mut responder = call.responder;
     // The request can wait for other clients, and its group is charged for what it keeps.
     responder.hold(Charge::default());
-    let shard = match call.broker.groups.shard(&group_id) {
+    let shard = match writable(&call.broker, call.broker.groups.shard(&group_id)) {
         Ok(shard) => shard,
         Err(error) => {
             refuse(responder, error);

@@ -20,6 +20,7 @@ use super::commit_outcome::{AskedPartition, AskedTopic, Naming, Outcome, TopicRe
 use super::waiting;
 use crate::api::dispatch::{Call, Flow};
 use crate::api::network::Responder;
+use crate::api::replica_set::writable;
 use crate::coordinator::groups::action::Answer;
 use crate::coordinator::groups::coordinator::{HostedShard, OFFSETS_TOPIC};
 use crate::coordinator::groups::event::{Commit, PartitionOffset, Producer, WaiterId};
@@ -81,7 +82,7 @@ async fn commit_in_transaction(
     if request.producer_epoch < 0 {
         return Err(ErrorCode::InvalidProducerEpoch);
     }
-    let shard = broker.groups.shard(&request.group_id)?;
+    let shard = writable(broker, broker.groups.shard(&request.group_id))?;
     for _ in 0..TRIES_MAX {
         // From before the question, so that a marker written after the answer is noticed.
         let guard = shard.guard(request.producer_id, request.producer_epoch);

@@ -16,6 +16,7 @@ use pillion_wire::records::EndTransactionMarker;
 use super::blocking;
 use super::gathering::Gathering;
 use crate::api::dispatch::{Call, Flow};
+use crate::api::replica_set::{check_leader, has_enough_replicas};
 use crate::coordinator::groups::coordinator::OFFSETS_TOPIC;
 use crate::coordinator::groups::event::TransactionEnd;
 use crate::partition::AppendError;
@@ -56,8 +57,16 @@ fn write(
     index: i32,
     settle: Box<dyn FnOnce(ErrorCode) + Send>,
 ) {
-    let found = broker.topics.by_name(topic).and_then(|topic| topic.partition(index).cloned());
-    let Some(partition) = found else { return settle(ErrorCode::UnknownTopicOrPartition) };
+    let found = broker.topics.by_name(topic);
+    let Some(partition) = found.as_ref().and_then(|topic| topic.partition(index)) else {
+        return settle(ErrorCode::UnknownTopicOrPartition);
+    };
+    if let Err(error) = check_leader(broker) {
+        return settle(error);
+    }
+    if !has_enough_replicas(broker, found.as_deref()) {
+        return settle(ErrorCode::NotEnoughReplicas);
+    }
     let (producer_id, commit) = (marker.producer_id, marker.transaction_result);
     let end = EndTransactionMarker { commit, coordinator_epoch: marker.coordinator_epoch };
     let is_epoch_bumped = marker.transaction_version >= EPOCH_BUMP;

@@ -35,6 +35,8 @@ pub(crate) struct RequestAccounts {
     pub(crate) wrong_protocols: WarningRate,
     /// Limits the warnings about failed authentication.
     pub(crate) login_failures: WarningRate,
+    /// Limits the warnings about administrative writes that found no leader.
+    pub(crate) failed_writes: WarningRate,
 }
 
 impl RequestAccounts {
@@ -45,6 +47,7 @@ impl RequestAccounts {
             logins: LoginMemory::new(all.login_bytes),
             wrong_protocols: WarningRate::default(),
             login_failures: WarningRate::default(),
+            failed_writes: WarningRate::default(),
             pending: Account::new(limits.map(|limits| limits.pending_bytes)),
             parked: Account::new(limits.map(|limits| limits.parked_bytes)),
             buffers: Account::new(limits.map(|limits| limits.buffer_bytes)),

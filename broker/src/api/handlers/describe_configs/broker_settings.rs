@@ -5,6 +5,7 @@ use std::sync::Arc;
 use pillion_wire::messages::describe_configs::{DescribeConfigsResourceResult, DescribeConfigsSynonym};
 
 use super::{source, synonym};
+use crate::api::replica_set::member_count;
 use crate::config::authentication::SecurityKey;
 use crate::config::topic::{ConfigKind, TopicConfigKey};
 use crate::config::{
@@ -21,18 +22,23 @@ const FALLBACKS: &[(&str, &[&str])] = &[
 ];
 
 /// Every setting of a broker.
-pub(crate) struct BrokerSettings(Arc<SettingsInForce>);
+pub(crate) struct BrokerSettings {
+    settings: Arc<SettingsInForce>,
+    members: usize,
+}
 
 impl BrokerSettings {
     /// The settings in force.
     pub(crate) fn of(broker: &BrokerState) -> Self {
-        Self(broker.settings.in_force())
+        Self { settings: broker.settings.in_force(), members: member_count(broker) }
     }
 
     /// All of them; those that have no effect only where somebody set them.
     pub(super) fn describe(&self) -> Vec<DescribeConfigsResourceResult> {
         let is_set = |setting: &&Setting| {
-            [Scope::ThisBroker, Scope::EveryBroker].iter().any(|scope| self.0.entries(*scope).contains_key(setting.key))
+            [Scope::ThisBroker, Scope::EveryBroker]
+                .iter()
+                .any(|scope| self.settings.entries(*scope).contains_key(setting.key))
         };
         let fixed = FIXED_KEYS.iter().map(|key| self.fixed(key));
         let rows = table().chain(kept().filter(is_set)).map(|setting| self.one(setting));
@@ -41,7 +47,7 @@ impl BrokerSettings {
 
     /// The TLS and SASL settings. A secret is marked as sensitive, and has no value.
     fn security(&self) -> impl Iterator<Item = DescribeConfigsResourceResult> {
-        let settings = &self.0.config().authentication;
+        let settings = &self.settings.config().authentication;
         let given = settings.given().map(|(key, row, value)| (key, row, value, Layer::Start));
         let default = |row: &SecurityKey| Some(row.default).filter(|value| !value.is_empty());
         let defaults = settings.defaults().map(move |row| (row.name, row, default(row), Layer::BuiltIn));
@@ -68,7 +74,7 @@ impl BrokerSettings {
     /// What was set for every broker while they run.
     pub(super) fn describe_for_every_broker(&self) -> Vec<DescribeConfigsResourceResult> {
         let source = source(Layer::EveryBroker);
-        let entries = self.0.entries(Scope::EveryBroker).iter();
+        let entries = self.settings.entries(Scope::EveryBroker).iter();
         let describe = |(key, value): (&&str, &String)| {
             Some(DescribeConfigsResourceResult {
                 value: Some(value.clone()),
@@ -94,7 +100,7 @@ impl BrokerSettings {
     /// holds.
     fn said(&self, keys: &[&str]) -> Vec<DescribeConfigsSynonym> {
         let of_layer = |layer| {
-            let said = keys.iter().filter_map(move |key| Some((*key, self.0.said(layer, setting(key)?)?)));
+            let said = keys.iter().filter_map(move |key| Some((*key, self.settings.said(layer, setting(key)?)?)));
             said.map(move |(key, value)| synonym(key, value, source(layer)))
         };
         let set = Layer::ALL.into_iter().filter(|layer| *layer != Layer::BuiltIn).flat_map(of_layer);
@@ -118,10 +124,14 @@ impl BrokerSettings {
 
     /// A setting that has no row in the table.
     fn fixed(&self, key: &str) -> DescribeConfigsResourceResult {
-        let config = self.0.config();
+        let config = self.settings.config();
         let listeners = |address: fn(&ListenerConfig) -> &String| {
             let places = config.listeners.iter().map(|listener| format!("{}://{}", listener.name, address(listener)));
             places.collect::<Vec<_>>().join(",")
+        };
+        let factor = match self.members {
+            1 => "always 1, because the broker is a single node",
+            _ => "always the number of members, because each has every partition",
         };
         let (kind, value, layer, documentation) = match key {
             "advertised.listeners" => {
@@ -139,11 +149,9 @@ impl BrokerSettings {
                 (ConfigKind::List, path, Layer::Start, "the data directory")
             }
             "broker.id" => (ConfigKind::Int, config.node_id.to_string(), node_id_layer(config), "the same as node.id"),
-            "offsets.topic.replication.factor" => {
-                (ConfigKind::Short, "1".to_owned(), Layer::BuiltIn, "always 1, because the broker is a single node")
-            }
+            "offsets.topic.replication.factor" => (ConfigKind::Short, self.members.to_string(), Layer::BuiltIn, factor),
             // default.replication.factor
-            _ => (ConfigKind::Int, "1".to_owned(), Layer::BuiltIn, "always 1, because the broker is a single node"),
+            _ => (ConfigKind::Int, self.members.to_string(), Layer::BuiltIn, factor),
         };
         DescribeConfigsResourceResult {
             name: key.to_owned(),

@@ -5,15 +5,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use pillion_wire::messages::FetchResponse;
-use pillion_wire::messages::fetch::{
-    AbortedTransaction, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint, PartitionData,
-};
+use pillion_wire::messages::fetch::{AbortedTransaction, FetchableTopicResponse, NodeEndpoint, PartitionData};
 use pillion_wire::{ErrorCode, Records};
 
 use super::cold::{self, Part};
 use super::context::{Context, FetchState};
 use super::search::{Found, Place, Search};
 use crate::api::dispatch::RequestResources;
+use crate::api::handlers::topology::{is_misdirected, name_leader};
 use crate::api::network::Responder;
 use crate::api::network::listener::Listener;
 use crate::partition::Isolation;
@@ -141,22 +140,9 @@ pub(super) fn send(responder: Responder, origin: &Origin, mut search: Search, sl
         }
     }
     if responder.version() >= LEADERS_SINCE {
-        tell_leader(&mut response, origin);
+        name_leader!(response, partitions, |data| is_misdirected(data.error_code), &origin.broker, &origin.listener);
     }
     responder.answer_with_slices(&response, slices);
-}
-
-/// Tells clients with an older leader epoch the one in force, so that they need not ask for metadata.
-fn tell_leader(response: &mut FetchResponse, Origin { broker, listener, .. }: &Origin) {
-    let partitions = response.responses.iter_mut().flat_map(|topic| &mut topic.partitions);
-    for fenced in partitions.filter(|data| data.error_code == ErrorCode::FencedLeaderEpoch.code()) {
-        let (leader_id, leader_epoch) = (broker.config.node_id, broker.leader_epoch());
-        fenced.current_leader = LeaderIdAndEpoch { leader_id, leader_epoch };
-        if response.node_endpoints.is_empty() {
-            let (host, port) = (listener.advertised_host.clone(), i32::from(listener.advertised_port));
-            response.node_endpoints.push(NodeEndpoint { node_id: leader_id, host, port, rack: None });
-        }
-    }
 }
 
 /// The answer to a request that its session refuses.

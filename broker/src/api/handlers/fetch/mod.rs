@@ -3,7 +3,7 @@
 //! A request stands for itself, or says what has changed since its session's last (KIP-227, `session.rs`). What it
 //! asks for is searched for in memory (`search.rs`); too little is waited for (`pending.rs`), what is not in memory is
 //! brought there by a blocking thread (`cold.rs`). Small answers are read and sent in one call, larger ones by
-//! sendfile. A client that believes in an older leader epoch is told the one in force, from version 16 on (KIP-951).
+//! sendfile. From version 16 on, a client that asks a follower or has an older epoch is told the leader (KIP-951).
 //! Left out: what only replicas ask for.
 
 mod answer;

@@ -12,6 +12,7 @@ use pillion_wire::{ErrorCode, Records};
 use super::session::{Marks, Report};
 use super::wanted::{Wanted, WantedTopic};
 use crate::api::handlers::leader_epoch::check_leader_epoch;
+use crate::api::replica_set::check_leader;
 use crate::metadata::catalogue::{Topic, TopicsSnapshot};
 use crate::partition::{Isolation, Partition, PartitionOffsets};
 use crate::security::{Access, Operation, Resource};
@@ -104,6 +105,7 @@ impl Search {
         isolation: Isolation,
     ) -> Self {
         let topics = broker.topics.snapshot();
+        let leads = check_leader(broker);
         let mut topic: Option<FoundTopic<'_>> = None;
         let place = |wanted: Wanted| {
             let known = topic.as_ref().filter(|(known, _)| Arc::ptr_eq(known, &wanted.topic)).map(|(_, held)| *held);
@@ -114,6 +116,7 @@ impl Search {
             });
             let held = held
                 .and_then(|topic| topic.partition(wanted.partition).cloned().ok_or(ErrorCode::UnknownTopicOrPartition));
+            let held = held.and_then(|partition| leads.map(|()| partition));
             Place { wanted, held, marks: UNKNOWN_MARKS, found: Found::Nothing, is_told: false }
         };
         let places: Vec<_> = wanted.into_iter().map(place).collect();

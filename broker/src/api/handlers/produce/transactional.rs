@@ -41,6 +41,8 @@ pub(super) enum Gate {
     Refused(ErrorCode),
     /// The client may not use the transactional id, so nothing is appended.
     Denied(Denied),
+    /// The replica set cannot take the request at the moment, so nothing is appended.
+    Unavailable(ErrorCode),
 }
 
 impl Gate {

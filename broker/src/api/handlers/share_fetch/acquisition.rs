@@ -110,7 +110,7 @@ impl Acquisition {
         }
     }
 
-    pub(super) fn broker(&self) -> &BrokerState {
+    pub(super) fn broker(&self) -> &Arc<BrokerState> {
         &self.broker
     }
 

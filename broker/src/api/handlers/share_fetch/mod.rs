@@ -13,15 +13,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use pillion_wire::ErrorCode;
-use pillion_wire::messages::share_fetch::{PartitionData, ShareFetchableTopicResponse};
+use pillion_wire::messages::share_fetch::{NodeEndpoint, PartitionData, ShareFetchableTopicResponse};
 use pillion_wire::messages::{ShareFetchRequest, ShareFetchResponse};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::share_acknowledge::{Applied, Batches, Readable, by_topic, coded, lock_timeout_ms};
 use super::share_sessions::{CLOSE, OPEN, PartitionId, SessionKey};
+use super::topology::{is_misdirected, name_leader};
 use crate::api::dispatch::{Call, Flow, Parked};
 use crate::api::network::Responder;
+use crate::api::network::listener::Listener;
 use crate::coordinator::share::Refusal;
 use crate::coordinator::share::coordinator::Member;
 use crate::partition::HighWatermarkWatcher;
@@ -65,13 +67,13 @@ pub(crate) fn handle(mut call: Call, mut request: ShareFetchRequest) -> Flow {
     let partitions = if request.max_records > 0 { partitions } else { Vec::new() };
     let memory = FETCH_BYTES + partitions.len().max(named.len()) * PARTITION_BYTES;
     let parked = &call.resources.accounts.parked;
-    let may_park = memory <= SMALL_FETCH_BYTES || parked.has_room(memory, 100);
+    let may_park = readable.unavailable.is_none() && (memory <= SMALL_FETCH_BYTES || parked.has_room(memory, 100));
     call.responder.hold(if may_park { parked } else { &call.resources.accounts.pending }.charge(memory));
     let deadline = Instant::now() + if may_park && request.min_bytes > 0 { wait } else { Duration::ZERO };
     let wakeup = Arc::new(Wakeup { deadline, is_over: AtomicBool::new(false), notify: Notify::new() });
     let partitions = partitions.into_iter().map(|id| (id, readable.find(id), named.binary_search(&id).is_ok()));
     let acquisition = Acquisition::new(&call, member, &request, partitions);
-    tokio::spawn(serve(call.responder, acquisition, applied, named, Arc::clone(&wakeup)));
+    tokio::spawn(serve((call.responder, call.session.listener), acquisition, applied, named, Arc::clone(&wakeup)));
     if may_park { Flow::Parked(wakeup) } else { Flow::Pause(wait.min(PAUSE_MAX)) }
 }
 
@@ -95,7 +97,7 @@ fn continue_session(
 }
 
 async fn serve(
-    responder: Responder,
+    (responder, listener): (Responder, Arc<Listener>),
     mut acquisition: Acquisition,
     applied: Applied,
     named: Vec<PartitionId>,
@@ -122,6 +124,7 @@ async fn serve(
     let acquisition_lock_timeout_ms = lock_timeout_ms(acquisition.broker(), acquisition.member());
     let blank = |(_, partition_index): PartitionId| PartitionData { partition_index, ..PartitionData::default() };
     let mut partitions: BTreeMap<_, _> = named.into_iter().map(|id| (id, blank(id))).collect();
+    let broker = Arc::clone(acquisition.broker());
     let (fetched, slices) = acquisition.finish();
     partitions.extend(fetched);
     for (id, outcome) in acknowledged {
@@ -130,7 +133,8 @@ async fn serve(
     }
     let partitions = partitions.into_iter().map(|((topic_id, _), data)| (topic_id, data));
     let responses = by_topic(partitions, |topic_id, partitions| ShareFetchableTopicResponse { topic_id, partitions });
-    let response = ShareFetchResponse { acquisition_lock_timeout_ms, responses, ..ShareFetchResponse::default() };
+    let mut response = ShareFetchResponse { acquisition_lock_timeout_ms, responses, ..ShareFetchResponse::default() };
+    name_leader!(response, partitions, |data| is_misdirected(data.error_code), &broker, &listener);
     responder.answer_with_slices(&response, &slices);
 }
 
