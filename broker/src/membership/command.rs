@@ -19,7 +19,8 @@ pub(crate) enum Command {
     Add { node_id: NodeId },
     /// Removes a follower, which then halts. Only the leader runs it.
     Remove { node_id: NodeId },
-    /// Writes the newest row of the reachable members to the arbiter, without waiting for the others. Any member runs it.
+    /// Writes the newest row of the reachable members to the arbiter, without waiting for the others. Any member runs
+    /// it.
     Repair,
     /// Makes the member that runs it the leader and the only in-sync member, whatever records it lacks.
     ElectUnclean,

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::event::Settings;
 use super::peers::Peers;
-use super::row::{NodeId, Row};
+use super::row::{NodeId, Row, Stamp};
 use super::status::Leading;
 
 /// The facts at the time of one event.
@@ -100,7 +100,8 @@ pub(super) struct Candidacy {
     /// Whether the process began after a crash, and has not seen a leader serve since.
     has_crashed: bool,
     lost_since_ms: Option<u64>,
-    challenged_since_ms: Option<u64>,
+    /// The row that holds a challenge, and the time since which it has been the current one.
+    challenge: Option<(Stamp, u64)>,
 }
 
 impl Candidacy {
@@ -111,8 +112,9 @@ impl Candidacy {
     pub(super) fn observe(&mut self, at: &Situation<'_>) {
         self.has_crashed &= !at.leader().is_some_and(|leader| leader.is_serving);
         self.lost_since_ms = at.has_lost_leader().then(|| self.lost_since_ms.unwrap_or(at.now_ms));
-        let is_challenged = at.row.is_challenged && at.reaches_arbiter;
-        self.challenged_since_ms = is_challenged.then(|| self.challenged_since_ms.unwrap_or(at.now_ms));
+        // In a later row, the challenge may have been cleared and made again by another member.
+        let challenge = self.challenge.filter(|(stamp, _)| *stamp == at.row.stamp).unwrap_or((at.row.stamp, at.now_ms));
+        self.challenge = (at.row.is_challenged && at.reaches_arbiter).then_some(challenge);
     }
 
     /// Changes `next` if this member should stand now.
@@ -125,7 +127,7 @@ impl Candidacy {
             let is_alone = has_waited(self.lost_since_ms, timeout_ms) && complete.all(|id| at.peers.is_lost(id));
             if at.settings.elects_uncleanly && is_alone && !at.has_failed {
                 next.is_challenged = true;
-                if has_waited(self.challenged_since_ms, 2 * timeout_ms) {
+                if has_waited(self.challenge.map(|(_, since_ms)| since_ms), 2 * timeout_ms) {
                     at.elect_uncleanly(next);
                 }
             }
@@ -140,7 +142,7 @@ impl Candidacy {
             _ if at.rivals().any(|node_id| at.row.preferred_leader == Some(node_id)) => timeout_ms / 10,
             _ => 0,
         };
-        let is_asked = at.leader().is_some_and(|leader| leader.successor == Some(at.node_id()));
+        let is_asked = !at.has_failed && at.leader().is_some_and(|leader| leader.successor == Some(at.node_id()));
         if is_asked || (has_waited(self.lost_since_ms, wait_ms) && 1 + at.peers.witnesses(at.row) >= at.row.copies()) {
             at.elect(next);
         }

@@ -50,15 +50,15 @@ pub(crate) enum Event {
     Swapped(Result<SwapOutcome, ArbiterError>),
     /// [`Action::Store`] is durable.
     Stored,
-    /// An authenticated peer's status. `dialed` is the address of the [`Action::Send`] that it responds to. It is `None`
-    /// for a peer's request, to which the runtime responds with the machine's status after this event.
+    /// An authenticated peer's status. `dialed` is the address of the [`Action::Send`] that it responds to. It is
+    /// `None` for a peer's request, to which the runtime responds with the machine's status after this event.
     Status { status: Box<Status>, dialed: Option<String> },
     /// A connection to this peer address was refused, for a status or for fetching. Silence needs no event.
     Refused { address: String },
     /// The state of the connected followers, once the term of `epoch` has opened its logs, also if there are none.
     ///
-    /// It must be measured after every earlier action was carried out, and be the next event. It is due with every tick,
-    /// and should follow each acknowledgement at once while the leader is gated or draining.
+    /// It must be measured after every earlier action was carried out, and be the next event. It is due with every
+    /// tick, and should follow each acknowledgement at once while the leader is gated or draining.
     Progress { epoch: i32, followers: Vec<FollowerProgress> },
     /// The leader's term of `epoch` cannot continue, for example after a failed catalogue write. An election follows.
     Resigned { epoch: i32 },
@@ -72,7 +72,8 @@ pub(crate) enum Event {
     Reconfigured { floor: usize, elects_uncleanly: bool },
     /// An operator's command, which gets exactly one [`Action::Answer`] with the same `id`.
     Command { id: u64, command: Command },
-    /// The process is to stop. The runtime continues as usual until [`Action::Stop`], at most one session timeout later.
+    /// The process is to stop. The runtime continues as usual until [`Action::Stop`], at most one session timeout
+    /// later.
     Shutdown,
 }
 
@@ -118,8 +119,8 @@ pub(crate) enum Action {
     /// Send the machine's current status to a peer, and report [`Event::Status`] or [`Event::Refused`]. If an exchange
     /// with that address is in progress, one more must follow it. Unanswered peers are retried by the machine.
     Send { node_id: NodeId, address: String },
-    /// End an earlier leadership, or stop fetching so that no further acknowledgement leaves, and only then open a gated
-    /// leader's term. Nobody may fetch until the [`Action::Await`] that follows.
+    /// End an earlier leadership, or stop fetching so that no further acknowledgement leaves, and only then open a
+    /// gated leader's term. Nobody may fetch until the [`Action::Await`] that follows.
     Lead { epoch: i32 },
     /// Set the followers that commits await, and those that may fetch. When a node's entry in `followers` changes or
     /// goes, its connections must be closed and its acknowledgements forgotten. Neither includes the leader.
@@ -130,8 +131,9 @@ pub(crate) enum Action {
     Serve,
     /// Refuse clients' appends, and continue to replicate and to acknowledge earlier ones.
     Drain,
-    /// End a leader's term or stop fetching from another leader, and fetch from this one, retrying until the next action.
-    /// A log may be truncated below its high watermark only if its last batch is of an epoch before `unclean_epoch`.
+    /// End a leader's term or stop fetching from another leader, and fetch from this one, retrying until the next
+    /// action. A log may be truncated below its high watermark only if its last batch is of an epoch before
+    /// `unclean_epoch`.
     Follow { leader: NodeId, address: String, epoch: i32, unclean_epoch: Option<i32> },
     /// End a leader's term or stop fetching, and be a follower without a leader.
     Idle,
@@ -180,8 +182,8 @@ pub(crate) enum Refusal {
     #[error("node {0} was removed from the replica set. To let it rejoin, run `pillion cluster add {0}`")]
     Removed(NodeId),
     #[error(
-        "the replica set already has the members {members:?}. To replace one, use its node.id or remove it; to add this \
-         node, run `pillion cluster add {node_id}`"
+        "the replica set already has the members {members:?}. To replace one, use its node.id or remove it; to add \
+         this node, run `pillion cluster add {node_id}`"
     )]
     Full { node_id: NodeId, members: Vec<NodeId> },
 }

@@ -187,7 +187,7 @@ impl Leadership {
         if let Some(handover) = &mut self.handover {
             // The successor is in sync, so only records that nobody was promised depend on the draining.
             handover.is_drained |= at.now_ms - handover.started_ms >= timeout_ms / 3;
-            if at.now_ms - handover.started_ms >= timeout_ms || at.peers.is_lost(handover.successor) {
+            if at.now_ms - handover.started_ms >= timeout_ms || !at.peers.is_healthy(handover.successor) {
                 (self.handover, self.retry_ms) = (None, at.now_ms + 3 * timeout_ms);
                 actions.extend(self.is_serving.then_some(Action::Serve));
             }

@@ -427,7 +427,9 @@ impl Machine {
         if status != self.status || at.now_ms >= self.heartbeat_due_ms {
             self.status = status;
             self.heartbeat_due_ms = at.now_ms + at.settings.session_timeout_ms / HEARTBEATS_PER_TIMEOUT;
-            let peers = at.peers.members();
+            // A process with a copy of a running member's directory must not speak for that member.
+            let is_copy = at.row.has(&at.settings.member) && !at.is_member();
+            let peers = at.peers.members().filter(|peer| !is_copy || peer.node_id == at.node_id());
             actions
                 .extend(peers.map(|peer| Action::Send { node_id: peer.node_id, address: peer.peer_address.clone() }));
         }

@@ -1,8 +1,8 @@
 //! A member's copy of the row, kept in step with its disk and with the arbiter.
 //!
 //! An arbiter that fails over or is restored can bring back an old row, whose in-sync set may lack committed records.
-//! A member that notices raises its *fence*, and from then on accepts no row of an earlier lineage. Once every member has
-//! reported its copy under that fence, no earlier row can settle any more, and the newest copy is written back.
+//! A member that notices raises its *fence*, and from then on accepts no row of an earlier lineage. Once every member
+//! has reported its copy under that fence, no earlier row can settle any more, and the newest copy is written back.
 
 use super::arbiter::{ArbiterError, ArbiterReading, ArbiterServer, SwapOutcome};
 use super::event::{Action, Refusal, Settings};

@@ -92,7 +92,8 @@ pub(crate) struct Row {
     pub(super) rebuilding: BTreeSet<NodeId>,
     /// The floor in force. The in-sync set is smaller only after an unclean election.
     pub(crate) floor: usize,
-    /// The configured floor. It comes into force when enough members are in sync or, if it is lower, have all stored it.
+    /// The configured floor. It comes into force when enough members are in sync or, if it is lower, have all stored
+    /// it.
     pub(super) target_floor: usize,
     /// Nodes join by themselves until the set has this many members.
     pub(super) size: usize,

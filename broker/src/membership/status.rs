@@ -68,8 +68,9 @@ pub(crate) enum ArbiterState {
     Unreachable(String),
     /// `missing` are the members that have not handed in their copies.
     #[error(
-        "PostgreSQL failed over or was restored, so the replica set's row may be out of date. It is repaired when every \
-         member has responded; nodes {missing:?} have not. Start them, or run `pillion cluster repair` if they are lost"
+        "PostgreSQL failed over or was restored, so the replica set's row may be out of date. It is repaired when \
+         every member has responded; nodes {missing:?} have not. Start them, or run `pillion cluster repair` if they \
+         are lost"
     )]
     Repairing { missing: Vec<NodeId> },
     #[error(
@@ -94,7 +95,8 @@ pub(crate) enum ArbiterState {
     Unreadable,
 }
 
-/// The set as one member sees it, for Metadata and `pillion cluster status`. The default is that of a node without a row.
+/// The set as one member sees it, for Metadata and `pillion cluster status`. The default is that of a node without a
+/// row.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct View {
     /// This member.
