@@ -8,7 +8,7 @@ with = tests/peers/with.sh $(1) --
 with-if-asked = $(if $(filter-out 0 no false,$(PEERS)),$(call with,$(1)))
 
 .DEFAULT_GOAL := help
-.PHONY: help demo build test test-needs test-portable lint lint-text soak format bench bench-compare bench-cdc bench-capture bench-tracing backlog build-bench kubernetes simulate fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances schema-registry mirror bench-features
+.PHONY: help demo build test test-needs test-portable lint lint-text soak format bench bench-compare bench-cdc bench-capture bench-tracing backlog build-bench kubernetes simulate simulate-replicas fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances schema-registry mirror bench-features
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:[^#]*## /\t/' | expand -t 18
@@ -95,6 +95,10 @@ build-bench:
 simulate: ## Check the log against a model on a simulated failing disk until a check fails; SEED=n replays one run; STORIES=n runs so many
 	PILLION_SIMULATE=$(SEED) PILLION_STORIES=$(STORIES) $(CARGO) test --release --package pillion-broker --lib -- --ignored --nocapture \
 		log::simulation::stories_without_end
+
+simulate-replicas: ## Search the replica set's state machine at larger bounds, and run it with random faults; RUNS=10000, SEED=n is the first
+	PILLION_SEED=$(SEED) PILLION_RUNS=$(RUNS) $(CARGO) test --release --package pillion-broker --lib -- --ignored --nocapture \
+		--test-threads=1 membership::
 
 test-portable: ## Run the broker's tests with the macOS replacements for Linux-only system calls
 	$(CARGO) test --package pillion-broker --features portable

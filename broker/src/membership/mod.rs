@@ -21,6 +21,8 @@ mod peers;
 mod register;
 mod row;
 mod status;
+#[cfg(test)]
+mod tests;
 
 pub use arbiter::{Arbiter, ArbiterError, ArbiterFuture, ArbiterReading, ArbiterRow, ArbiterServer, SwapOutcome};
 pub(crate) use command::{Command, CommandError};

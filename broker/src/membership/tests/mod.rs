@@ -1,0 +1,7 @@
+//! Whole replica sets of real state machines, in a model of their logs, disks, network and arbiter.
+
+mod model;
+mod scenarios;
+mod search;
+mod simulation;
+mod table;

@@ -1,0 +1,347 @@
+//! A breadth-first search of every state within small bounds, in which no time passes.
+//!
+//! It begins with a set whose members are all in sync. A member suspects a peer exactly while their link is cut, and
+//! may act on that arbitrarily late. States are compared by 64-bit fingerprints.
+
+use std::collections::{HashSet, VecDeque};
+use std::hash::BuildHasher;
+
+use super::model::{Call, Input, Model, Mutation, Term, Violation, World};
+use super::table::{FastHash, Id};
+use crate::membership::{Command, NodeId};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Fault {
+    /// One link, or all links of one member, until a step restores them.
+    Cut,
+    /// A follower copies a record, but its acknowledgement is lost.
+    LostAck,
+    /// A restart, which may lose the records that a leader has not synced.
+    Crash,
+    /// The swap may be executed at any later time.
+    UnknownSwap,
+    /// The new primary has any row since the start, and the old primary continues.
+    Failover,
+    Wipe,
+    LogFailure,
+    Switchover,
+    Remove,
+    ForcedRepair,
+    UncleanElection,
+}
+
+use Fault::*;
+
+const ALL: &[Fault] =
+    &[Cut, LostAck, Crash, UnknownSwap, Failover, Wipe, LogFailure, Switchover, Remove, ForcedRepair, UncleanElection];
+
+#[derive(Debug, Clone, Copy)]
+struct Bounds {
+    size: usize,
+    floor: usize,
+    kinds: &'static [Fault],
+    budget: Budget,
+    /// Whether statuses, stores, replies and progress reports are steps. If not, they follow each step at once.
+    is_fine: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+struct Budget {
+    faults: u8,
+    /// Successful swaps.
+    writes: u8,
+    appends: u8,
+}
+
+fn bounds(size: usize, floor: usize, kinds: &'static [Fault], faults: u8, writes: u8) -> Bounds {
+    Bounds { size, floor, kinds, budget: Budget { faults, writes, appends: 1 }, is_fine: false }
+}
+
+impl Bounds {
+    fn fine(self) -> Self {
+        Self { is_fine: true, ..self }
+    }
+
+    fn with_two_records(self) -> Self {
+        Self { budget: Budget { appends: 2, ..self.budget }, ..self }
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Step {
+    Append(usize),
+    Fetch(usize),
+    /// Executes the host's call of the arbiter, or else a periodic read.
+    Call {
+        host: usize,
+        is_on_old_primary: bool,
+    },
+    LateSwap {
+        is_on_old_primary: bool,
+    },
+    Restore(usize, usize),
+    Exchange(usize, usize),
+    Store(usize),
+    Reply(usize),
+    Progress(usize),
+    /// The second number is a peer, the number of rows that a failover loses, or 1 for a power loss.
+    Fault(Fault, usize, usize),
+}
+
+/// The rows that the primary has had, newest first.
+type History = [Option<Id>; 6];
+
+#[derive(Clone, Copy, Hash)]
+struct State {
+    world: World,
+    budget: Budget,
+    history: History,
+}
+
+struct Search {
+    bounds: Bounds,
+    model: Model,
+}
+
+impl Search {
+    fn new(bounds: Bounds, mutation: Option<Mutation>) -> Self {
+        let mut search = Self { bounds, model: Model::new(bounds.size, bounds.floor, mutation, true) };
+        for host in 0..bounds.size {
+            search.model.start(host);
+            for host in (0..=host).cycle().take(12 * (host + 1)) {
+                search.model.execute(host, false);
+                search.model.fetch(host, 1, true);
+                search.deliver();
+            }
+        }
+        let view = search.model.view(0).expect("the first member runs");
+        assert_eq!((view.leader, view.live_in_sync().count()), (Some(0), bounds.size));
+        search
+    }
+
+    /// Takes the fine steps until none changes anything.
+    fn deliver(&mut self) {
+        loop {
+            let mut is_busy = false;
+            for host in 0..self.bounds.size {
+                let machine = self.model.world.hosts[host].machine;
+                self.model.reply(host);
+                self.model.store(host);
+                while self.model.world.hosts[host].sends != 0 {
+                    self.exchange(host, self.model.world.hosts[host].sends.trailing_zeros() as usize);
+                    is_busy = true;
+                }
+                self.model.report_progress(host);
+                is_busy |= self.model.world.hosts[host].machine != machine;
+            }
+            if !is_busy {
+                return;
+            }
+        }
+    }
+
+    fn exchange(&mut self, from: usize, to: usize) {
+        let model = &mut self.model;
+        model.world.hosts[from].sends &= !(1 << to);
+        if model.is_cut(from, to) || model.world.hosts[to].machine.is_none() {
+            return model.feed(from, Input::Refused(to as u8));
+        }
+        for (sender, receiver, dialed) in [(from, to, None), (to, from, Some(to as u8))] {
+            if let Some(status) = model.status(sender) {
+                model.feed(receiver, Input::Status { status, dialed });
+            }
+        }
+    }
+
+    fn set_cut(&mut self, one: usize, other: usize, is_cut: bool) {
+        self.model.set_cut(one, other, is_cut);
+        self.model.world.hosts[one].sends |= 1 << other;
+        self.model.world.hosts[other].sends |= 1 << one;
+    }
+
+    fn steps(&self, state: &State) -> Vec<Step> {
+        let (world, size, mut steps) = (&state.world, self.bounds.size, Vec::new());
+        for &is_on_old_primary in if world.old_primary.is_some() { &[false, true][..] } else { &[false] } {
+            steps.extend((0..size).map(|host| Step::Call { host, is_on_old_primary }));
+            steps.extend(world.late_swap.map(|_| Step::LateSwap { is_on_old_primary }));
+        }
+        for (host, own) in world.hosts[..size].iter().enumerate() {
+            let is_leader = matches!(own.term, Term::Lead(_));
+            steps.extend((is_leader && state.budget.appends > 0).then_some(Step::Append(host)));
+            steps.extend(matches!(own.term, Term::Follow { .. }).then_some(Step::Fetch(host)));
+            steps.extend((0..host).filter(|to| world.cuts[host] & (1 << to) != 0).map(|to| Step::Restore(host, to)));
+            if self.bounds.is_fine {
+                steps.extend([Step::Store(host), Step::Reply(host), Step::Progress(host)]);
+                steps.extend((0..size).filter(|to| own.sends & (1 << to) != 0).map(|to| Step::Exchange(host, to)));
+            }
+            for &fault in self.bounds.kinds.iter().filter(|_| state.budget.faults > 0) {
+                let arguments = match fault {
+                    Cut => 0..host + usize::from(size > 2),
+                    Switchover | Remove if is_leader => 0..size,
+                    Failover if host == 0 && world.old_primary.is_none() => 0..state.history.iter().flatten().count(),
+                    UnknownSwap if matches!(own.call, Some(Call::Swap(_))) => 0..1,
+                    Crash if is_leader => 0..2,
+                    LostAck | Crash | Wipe | LogFailure | ForcedRepair | UncleanElection => 0..1,
+                    _ => 0..0,
+                };
+                steps.extend(arguments.map(|argument| Step::Fault(fault, host, argument)));
+            }
+        }
+        steps
+    }
+
+    fn inject(&mut self, fault: Fault, host: usize, argument: usize, history: &History) {
+        let (model, node_id) = (&mut self.model, argument as NodeId);
+        match fault {
+            Cut if argument != host => self.set_cut(host, argument, true),
+            Cut => (0..self.bounds.size).filter(|to| *to != host).for_each(|to| self.set_cut(host, to, true)),
+            LostAck => model.fetch(host, 1, false),
+            Crash => model.crash(host, argument == 1),
+            Wipe => model.wipe(host),
+            UnknownSwap => model.time_out(host),
+            Failover => model.fail_over(history[argument]),
+            LogFailure => model.feed(host, Input::LogFailed),
+            Switchover => model.feed(host, Input::Command(Command::Switchover { to: Some(node_id) })),
+            Remove => model.feed(host, Input::Command(Command::Remove { node_id })),
+            ForcedRepair => model.feed(host, Input::Command(Command::Repair)),
+            UncleanElection => model.feed(host, Input::Command(Command::ElectUnclean)),
+        }
+        if matches!(fault, Crash | Wipe) {
+            self.model.start(host);
+        }
+    }
+
+    /// Returns `None` if the step exceeds the budget.
+    fn take(&mut self, state: &State, step: Step) -> Option<State> {
+        let State { world, mut budget, mut history } = *state;
+        self.model.world = world;
+        let model = &mut self.model;
+        match step {
+            Step::Append(host) => budget.appends -= u8::from(model.append(host)),
+            Step::Fetch(host) => model.fetch(host, 1, true),
+            Step::Call { host, is_on_old_primary } => {
+                if world.hosts[host].call.is_none() {
+                    model.feed(host, Input::Poll);
+                }
+                model.execute(host, is_on_old_primary);
+            }
+            Step::LateSwap { is_on_old_primary } => {
+                let swap = model.world.late_swap.take()?;
+                model.swap(swap, is_on_old_primary);
+            }
+            Step::Restore(one, other) => self.set_cut(one, other, false),
+            Step::Exchange(from, to) => self.exchange(from, to),
+            Step::Store(host) => model.store(host),
+            Step::Reply(host) => model.reply(host),
+            Step::Progress(host) => model.report_progress(host),
+            Step::Fault(fault, host, argument) => {
+                budget.faults -= 1;
+                self.inject(fault, host, argument, &history);
+            }
+        }
+        let World { primary, old_primary, .. } = self.model.world;
+        if !matches!(step, Step::Fault(..)) && (primary, old_primary) != (world.primary, world.old_primary) {
+            budget.writes = budget.writes.checked_sub(1)?;
+            history.rotate_right(1);
+            history[0] = primary.row;
+        }
+        if budget.faults == 0 || old_primary.is_some() || !self.bounds.kinds.contains(&Failover) {
+            history = History::default();
+        }
+        if !self.bounds.is_fine {
+            self.deliver();
+        }
+        Some(State { world: self.model.world, budget, history })
+    }
+
+    /// Returns the number of states, or a shortest counterexample.
+    fn run(&mut self) -> Result<usize, (Violation, Vec<Step>)> {
+        let mut history = History::default();
+        history[0] = self.model.world.primary.row;
+        let first = State { world: self.model.world, budget: self.bounds.budget, history };
+        let mut seen: HashSet<u64, FastHash> = HashSet::default();
+        // For each state after the first: its predecessor, and the index of the step.
+        let mut origins: Vec<(u32, u8)> = vec![(0, 0)];
+        let mut queue = VecDeque::from([(first, 0)]);
+        while let Some((state, index)) = queue.pop_front() {
+            for (step, choice) in self.steps(&state).into_iter().zip(0..) {
+                let Some(next) = self.take(&state, step).filter(|next| next.world != state.world) else { continue };
+                if seen.insert(FastHash::default().hash_one(next)) {
+                    queue.push_back((next, origins.len() as u32));
+                    origins.push((index, choice));
+                    if let Some(violation) = next.world.violation {
+                        return Err((violation, self.trace(first, &origins)));
+                    }
+                }
+            }
+        }
+        Ok(origins.len())
+    }
+
+    /// The steps to the last state of `origins`.
+    fn trace(&mut self, mut state: State, origins: &[(u32, u8)]) -> Vec<Step> {
+        let parent = |(index, _): &&(u32, u8)| (*index != 0).then(|| &origins[*index as usize]);
+        let choices: Vec<_> = std::iter::successors(origins.last(), parent).collect();
+        let replay = |(_, choice): &(u32, u8)| {
+            let step = self.steps(&state)[usize::from(*choice)];
+            state = self.take(&state, step).expect("the search has taken this step");
+            step
+        };
+        choices.into_iter().rev().map(replay).collect()
+    }
+}
+
+fn assert_safe(all: &[Bounds]) {
+    for bounds in all {
+        match Search::new(*bounds, None).run() {
+            Ok(states) => println!("{states} states within {bounds:?}"),
+            Err((violation, steps)) => panic!("{violation:?} within {bounds:?} after {steps:#?}"),
+        }
+    }
+}
+
+#[test]
+fn no_state_within_small_bounds_is_unsafe() {
+    assert_safe(&[bounds(2, 1, ALL, 1, 2), bounds(2, 2, ALL, 1, 2), bounds(3, 2, &[Cut, Crash, Failover], 1, 1)]);
+}
+
+/// Each rule, with bounds that are just large enough to need it.
+fn rules() -> [(Mutation, Bounds); 9] {
+    [
+        (Mutation::ProposedNotAwaited, bounds(2, 1, &[Cut], 2, 3)),
+        (Mutation::ShrinkBeforeSettled, bounds(2, 1, &[Cut], 1, 1)),
+        (Mutation::NoFloor, bounds(2, 2, &[Cut, Wipe], 2, 1)),
+        (Mutation::UncleanNotMarked, bounds(2, 1, &[Cut, UncleanElection], 2, 2)),
+        (Mutation::UncleanNotMarked, bounds(2, 1, &[Cut, Failover, ForcedRepair], 3, 3)),
+        (Mutation::EpochReused, bounds(2, 1, &[Cut, LostAck, Crash], 3, 1).with_two_records()),
+        (Mutation::NoGate, bounds(2, 2, &[Crash], 2, 2)),
+        (Mutation::NoRepair, bounds(2, 1, &[Cut, Failover], 2, 2)),
+        (Mutation::DirectoryIdReused, bounds(2, 1, &[Wipe], 1, 1)),
+    ]
+}
+
+#[test]
+fn removing_any_rule_gives_a_counterexample() {
+    for (mutation, bounds) in rules() {
+        let (violation, steps) = Search::new(bounds, Some(mutation)).run().expect_err("the rule is needed");
+        println!("{mutation:?}: {violation:?} after {steps:?}");
+    }
+}
+
+#[test]
+#[ignore = "takes minutes; `make simulate-replicas` runs it"]
+fn the_bounds_of_the_counterexamples_are_safe_with_the_rules() {
+    assert_safe(&rules().map(|(_, bounds)| bounds));
+}
+
+#[test]
+#[ignore = "takes minutes; `make simulate-replicas` runs it"]
+fn no_state_within_larger_bounds_is_unsafe() {
+    assert_safe(&[
+        bounds(2, 1, ALL, 2, 3),
+        bounds(2, 2, ALL, 2, 3),
+        bounds(3, 2, ALL, 1, 3),
+        bounds(3, 1, ALL, 1, 2),
+        bounds(2, 1, ALL, 1, 1).fine(),
+    ]);
+}
