@@ -43,6 +43,9 @@ pub use config::{
 pub use connector::{Connector, ConnectorError, RowPosition};
 #[doc(inline)]
 pub use postgres::pgoutput;
-pub use postgres::{ControlError, Lsn, ParseLsnError, PostgresUrl, PostgresUrlError, TableName, TableNameError};
+pub use postgres::{
+    ControlError, Lsn, ParseLsnError, PostgresUrl, PostgresUrlError, ReplicaSetRow, ReplicaSetTable,
+    ReplicaSetTableError, ServerHistory, TableName, TableNameError,
+};
 pub use progress::{Divergence, Progress, SourceName, StartError};
 pub use status::{Pause, Snapshot, State, Status, TableOperation, TableSnapshot, TableSnapshotState, TableStatus};

@@ -24,7 +24,7 @@ pub enum State {
     Starting,
     /// Connecting to Postgres, or waiting to try again.
     WaitingForPostgres,
-    /// Another connector has the slot; this one takes over when it goes.
+    /// Another connector has the slot, or another member leads the replica set; this one takes over when it goes.
     Standby,
     /// Holding the slot, connecting to the broker or waiting to try again.
     WaitingForBroker,
@@ -215,6 +215,16 @@ impl Status {
 
     pub(crate) fn set_resumed(&self) {
         *self.shared.pause.lock() = None;
+    }
+
+    /// Marks the connector of a replica set's follower. Lag and failures are the leader's to report.
+    pub(crate) fn stand_by(&self) {
+        *self.shared.condition.lock() = (State::Standby, None);
+        self.shared.server_lsn.store(0, Ordering::Relaxed);
+        self.set_resumed();
+        self.set_slot_lost(false);
+        self.set_pending(0);
+        self.set_retained(0);
     }
 
     /// The state of the current attempt, which [`snapshot`](Self::snapshot) hides while the connector is paused.

@@ -5,7 +5,7 @@ use regex_lite::{Regex, RegexBuilder};
 use tokio_postgres::SimpleQueryMessage;
 
 use crate::postgres::quoting::{array, literal};
-use crate::postgres::{Client, ControlError, TableName};
+use crate::postgres::{Client, ControlError, REPLICA_SET_TABLE, TableName};
 
 /// Tables that can be an outbox: ordinary or partitioned, and not temporary or a system catalog.
 const TABLES: &str =
@@ -39,7 +39,8 @@ struct Entry {
 impl Entry {
     fn matches(&self, table: &TableName) -> bool {
         let matches_pattern = |pattern: &Regex| !self.is_exact && pattern.is_match(&table.to_string());
-        self.name == *table || self.pattern.as_ref().is_some_and(matches_pattern)
+        // A replica set's row contains a secret, so no pattern selects its table.
+        self.name == *table || (table.name != REPLICA_SET_TABLE && self.pattern.as_ref().is_some_and(matches_pattern))
     }
 
     async fn resolve(&mut self, client: &Client) -> Result<(), ControlError> {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::{ConfigError, number};
+use crate::postgres::Leadership;
 use crate::progress::SourceName;
 use crate::router::is_topic_name;
 
@@ -33,6 +34,8 @@ pub struct KafkaOptions {
     /// `producer.connections.max.idle.ms`: an unused connection is closed after this time. Default 3 minutes; `None`
     /// (0 or -1) keeps it open.
     pub connections_max_idle: Option<Duration>,
+    /// Set while the connector runs in the leader of a replica set.
+    pub(crate) leadership: Option<Leadership>,
 }
 
 impl Default for KafkaOptions {
@@ -42,6 +45,7 @@ impl Default for KafkaOptions {
             max_request_size: None,
             transaction_timeout: Duration::from_secs(10),
             connections_max_idle: pillion_client::ClientOptions::default().connections_max_idle,
+            leadership: None,
         }
     }
 }

@@ -26,6 +26,7 @@ mod tests;
 mod thread;
 mod waiting;
 
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::config::{ConnectorConfig, SourceMode};
@@ -60,6 +61,21 @@ impl Connector {
     /// As [`run`](Self::run), and [`ConnectorError::Thread`].
     pub async fn run_on_thread(config: ConnectorConfig, cancelled: CancellationToken) -> Result<(), ConnectorError> {
         thread::run(config, cancelled).await
+    }
+
+    /// [`run_on_thread`](Self::run_on_thread) in a member of the replica set named `replica_set`. `leadership` holds the
+    /// epoch while that member is the leader. At other times the connector is in [`State::Standby`](crate::State::Standby).
+    /// A new leader takes the slot from the connector of an earlier epoch, if both connect as the same role.
+    ///
+    /// # Errors
+    /// As [`run_on_thread`](Self::run_on_thread).
+    pub async fn run_while_leader(
+        config: ConnectorConfig,
+        replica_set: &str,
+        leadership: watch::Receiver<Option<i32>>,
+        cancelled: CancellationToken,
+    ) -> Result<(), ConnectorError> {
+        thread::replica_set::supervise(config, replica_set, leadership, cancelled).await
     }
 
     /// [`run`](Self::run), publishing to `cluster` instead.

@@ -4,6 +4,7 @@
 //! a thread that nobody else shares may rest between two looks at its sockets ([`crate::postgres::pace`]).
 
 mod pause;
+pub(super) mod replica_set;
 mod suspension;
 
 use tokio::runtime::{Builder, Runtime};

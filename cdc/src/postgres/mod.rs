@@ -4,11 +4,13 @@
 
 pub(crate) mod charset;
 mod control;
+mod leadership;
 mod lsn;
 pub(crate) mod pace;
 pub mod pgoutput;
 pub(crate) mod quoting;
 mod refusal;
+mod replica_sets;
 pub(crate) mod server;
 mod sql;
 mod tls;
@@ -18,8 +20,11 @@ pub(crate) mod walsender;
 pub(crate) use charset::Charset;
 pub use control::ControlError;
 pub(crate) use control::{Control, ask};
+pub(crate) use leadership::Leadership;
 pub use lsn::{Lsn, ParseLsnError};
 pub use quoting::{TableName, TableNameError};
+pub(crate) use replica_sets::REPLICA_SET_TABLE;
+pub use replica_sets::{ReplicaSetRow, ReplicaSetTable, ReplicaSetTableError, ServerHistory};
 pub(crate) use server::{ServerIdentity, SlotPosition};
 pub(crate) use sql::{Client, NO_TRANSACTION_TIMEOUT};
 pub use url::{PostgresUrl, PostgresUrlError};

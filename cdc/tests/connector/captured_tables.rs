@@ -403,3 +403,17 @@ async fn the_outbox_commands_refuse_captured_tables() -> Result<()> {
     assert_eq!(outbox::captured_outboxes(&outbox, &excluding).await?, []);
     Ok(())
 }
+
+#[tokio::test]
+async fn no_pattern_selects_the_table_of_a_replica_set() -> Result<()> {
+    let (server, client, recorder) = database(
+        "create table orders (id int primary key); create table pillion_replica_sets (id int primary key);
+        create publication pillion_tables for all tables",
+    )
+    .await?;
+    let running = start(config(&server, "public.*"), &recorder);
+    running.until_streaming().await;
+    client.batch_execute("insert into pillion_replica_sets values (1); insert into orders values (2)").await?;
+    assert_inserts(&recorder, &["public.orders:2"]).await;
+    Ok(running.stop().await?)
+}

@@ -26,6 +26,7 @@ mod prune;
 mod reading;
 mod recorder;
 mod recovery;
+mod replica_sets;
 mod republish;
 mod routing;
 mod setup;

@@ -111,6 +111,8 @@ const ORDERS: &[Order] = &[
             "server",
             "walsender",
             "charset",
+            "replica_sets",
+            "leadership",
             "control",
             "url",
             "tls",

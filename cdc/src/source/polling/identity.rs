@@ -8,7 +8,9 @@ use tokio_util::task::AbortOnDropHandle;
 use super::window::Origin;
 use crate::config::{ConnectorConfig, SourceMode};
 use crate::postgres::quoting::literal;
-use crate::postgres::{Client, Control, ControlError, Lsn, NO_TRANSACTION_TIMEOUT, ServerIdentity, SlotPosition, ask};
+use crate::postgres::{
+    Client, Control, ControlError, Leadership, Lsn, NO_TRANSACTION_TIMEOUT, ServerIdentity, SlotPosition, ask,
+};
 use crate::progress::{Progress, SourceName};
 use crate::publish::{Cluster, KafkaCluster, PublishError};
 use crate::source::ReplicationError;
@@ -26,13 +28,21 @@ pub(super) struct NameLock(AbortOnDropHandle<ReplicationError>);
 impl NameLock {
     /// # Errors
     /// [`ReplicationError::SlotBusy`] while another connector has the name.
-    pub(super) async fn take(control: Control, name: &str) -> Result<NameLock, ReplicationError> {
-        let name = name.to_owned();
-        try_lock(&control, "BEGIN ISOLATION LEVEL READ COMMITTED", &name).await?;
+    pub(super) async fn take(
+        control: Control,
+        name: &str,
+        leadership: Option<&Leadership>,
+    ) -> Result<NameLock, ReplicationError> {
+        if let Some(leadership) = leadership {
+            leadership.evict_predecessors(control.client()).await;
+        }
+        let (name, epoch) =
+            (name.to_owned(), leadership.map_or_else(|| "true".to_owned(), Leadership::transaction_lock));
+        try_lock(&control, "BEGIN ISOLATION LEVEL READ COMMITTED", &name, &epoch).await?;
         Ok(NameLock(AbortOnDropHandle::new(tokio::spawn(async move {
             loop {
                 tokio::time::sleep(RENEWAL_INTERVAL).await;
-                if let Err(error) = try_lock(&control, "COMMIT AND CHAIN", &name).await {
+                if let Err(error) = try_lock(&control, "COMMIT AND CHAIN", &name, &epoch).await {
                     return error;
                 }
             }
@@ -45,10 +55,11 @@ impl NameLock {
     }
 }
 
-async fn try_lock(control: &Control, begin: &str, name: &str) -> Result<(), ReplicationError> {
+/// `epoch` is an expression that is evaluated together with the lock.
+async fn try_lock(control: &Control, begin: &str, name: &str, epoch: &str) -> Result<(), ReplicationError> {
     let query = format!(
         "{begin}; SET LOCAL idle_in_transaction_session_timeout = 0; {NO_TRANSACTION_TIMEOUT}
-         SELECT pg_try_advisory_xact_lock({})",
+         SELECT pg_try_advisory_xact_lock({}), {epoch}",
         lock(name)
     );
     let rows = ask(control.client(), &query).await.map_err(|error| ReplicationError::Lost(error.into()))?;

@@ -37,7 +37,7 @@ use super::stored::TableReader;
 use super::{ReplicationError, ReplicationEvent, ReplicationSession, ReplicationSource, Resume, of_control};
 use crate::catalog::{Candidate, Membership, OutboxTable, Source};
 use crate::config::{ConnectorConfig, SnapshotMode};
-use crate::postgres::{Control, Lsn, PostgresUrl, ServerIdentity, TableName};
+use crate::postgres::{Control, Leadership, Lsn, PostgresUrl, ServerIdentity, TableName};
 use crate::preflight::CheckFailure;
 use crate::progress::{Choices, Progress};
 use crate::setup;
@@ -98,6 +98,7 @@ pub(crate) struct PollingSource {
     pub(crate) auto_init: bool,
     /// Kept across sessions, so that a renamed table is followed.
     pub(crate) reader: Arc<Mutex<TableReader>>,
+    leadership: Option<Leadership>,
 }
 
 impl Options {
@@ -123,12 +124,13 @@ impl Options {
 impl PollingSource {
     /// The one that `config` describes.
     pub(crate) fn new(config: &ConnectorConfig) -> PollingSource {
-        PollingSource::with(config.postgres.clone(), &config.slot, Options::new(config), config.auto_init)
+        let source = PollingSource::with(config.postgres.clone(), &config.slot, Options::new(config), config.auto_init);
+        PollingSource { leadership: config.kafka.leadership.clone(), ..source }
     }
 
     fn with(url: PostgresUrl, name: &str, options: Options, auto_init: bool) -> PollingSource {
         let reader = Arc::new(Mutex::new(TableReader::new(&options.tables, &options.publication)));
-        PollingSource { url, name: name.to_owned(), options, auto_init, reader }
+        PollingSource { url, name: name.to_owned(), options, auto_init, reader, leadership: None }
     }
 }
 
@@ -217,7 +219,7 @@ impl ReplicationSource for PollingSource {
     async fn open(&mut self, _resume: Option<&Resume>) -> Result<(ServerIdentity, PollingSession), ReplicationError> {
         let control = Control::connect(&self.url).await.map_err(of_control)?;
         let url = control.url().clone();
-        let lock = NameLock::take(control, &self.name).await?;
+        let lock = NameLock::take(control, &self.name, self.leadership.as_ref()).await?;
         let control = Control::connect(&url).await.map_err(of_control)?;
         if self.auto_init {
             let tables = self.options.tables.clone();

@@ -4,7 +4,9 @@ mod session;
 mod table_watch;
 mod watchdog;
 
+use std::convert::Infallible;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::{Mutex, watch};
 
@@ -13,7 +15,7 @@ use crate::catalog::{CapturedTables, Tracker};
 use crate::config::ConnectorConfig;
 use crate::postgres::server::{identify, in_time};
 use crate::postgres::walsender::{Decoding, WalStream, Walsender};
-use crate::postgres::{Charset, Control, ControlError, Lsn, ServerIdentity, SlotPosition};
+use crate::postgres::{Charset, Control, ControlError, Leadership, Lsn, ServerIdentity, SlotPosition};
 use crate::preflight::{self, Check, CheckFailure};
 use crate::setup;
 pub(crate) use session::PostgresSession;
@@ -22,6 +24,9 @@ use watchdog::{Monitor, SourceState, Watchdog, message_lock};
 
 /// The logger name by which operators filter this module's log lines.
 const LOG_TARGET: &str = "pillion_cdc::replication";
+
+/// How often a leader that waits for the slot checks whether a deposed leader has taken it again.
+const EVICTION_INTERVAL: Duration = Duration::from_millis(500);
 
 /// One database's slot and publication.
 #[derive(Clone)]
@@ -47,6 +52,9 @@ impl ReplicationSource for PostgresSource {
 
     async fn open(&mut self, resume: Option<&Resume>) -> Result<(ServerIdentity, PostgresSession), ReplicationError> {
         let control = self.prepare(true).await?;
+        if let Some(leadership) = &self.config.kafka.leadership {
+            leadership.evict_predecessors(control.client()).await;
+        }
         let Started { identity, stream, walsender_pid, has_message_lock } = match self.start(&control, resume).await {
             Ok(started) => started,
             Err(error) => return Err(self.with_holder(error).await),
@@ -69,7 +77,10 @@ impl ReplicationSource for PostgresSource {
     async fn until_free(&mut self) {
         // What goes wrong here goes wrong again when the session is opened, and is told there.
         if let Ok(control) = Control::connect(&self.config.postgres).await {
-            let _ = preflight::until_slot_is_free(&control, &self.config.slot).await;
+            tokio::select! {
+                _ = preflight::until_slot_is_free(&control, &self.config.slot) => {}
+                never = keep_evicting(&control, self.config.kafka.leadership.as_ref()) => match never {},
+            }
         }
     }
 }
@@ -140,8 +151,9 @@ impl PostgresSource {
         let mut walsender = in_time(Walsender::connect(control.url(), slot)).await?;
         let lock = self.config.published_message_prefix().map(message_lock);
         let lock = lock.map_or_else(|| "true".to_owned(), |key| format!("pg_try_advisory_lock({key})"));
-        let state =
-            in_time(walsender.command(&format!("SELECT pg_backend_pid(), pg_is_in_recovery(), {lock}"))).await?;
+        let epoch = self.config.kafka.leadership.as_ref().map_or_else(|| "true".to_owned(), Leadership::session_lock);
+        let query = format!("SELECT pg_backend_pid(), pg_is_in_recovery(), {lock}, {epoch}");
+        let state = in_time(walsender.command(&query)).await?;
         let is_true = |index: usize| state.get(index).is_some_and(|value| value == "t");
         let walsender_pid = state.first().and_then(|pid| pid.parse().ok()).unwrap_or(0);
         let identity = in_time(identify(&mut walsender)).await?;
@@ -172,6 +184,14 @@ pub(crate) async fn slot_position(control: &Control, config: &ConnectorConfig) -
     let confirmed = state.map_or(Lsn::ZERO, |state| state.confirmed_flush);
     let is_new = preflight::slot_made_at(control, &config.source()).await? == Some(confirmed);
     Ok(SlotPosition { confirmed, is_new, is_pending: false })
+}
+
+async fn keep_evicting(control: &Control, leadership: Option<&Leadership>) -> Infallible {
+    let Some(leadership) = leadership else { return std::future::pending().await };
+    loop {
+        leadership.evict_predecessors(control.client()).await;
+        tokio::time::sleep(EVICTION_INTERVAL).await;
+    }
 }
 
 async fn is_standby(control: &Control) -> Result<bool, ControlError> {

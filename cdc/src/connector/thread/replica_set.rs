@@ -1,0 +1,76 @@
+//! A connector in a member of a replica set, which publishes only while that member is the leader.
+//!
+//! Losing the leadership is a clean shutdown and gaining it is a start, as with a standby on the same slot.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use pillion_trace_context::causes;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::suspension;
+use crate::config::{ConnectorConfig, SourceMode};
+use crate::connector::error::ConnectorError;
+use crate::postgres::{Control, Leadership, Lsn};
+use crate::preflight::slot_state;
+
+const SLOT_POLL_INTERVAL: Duration = Duration::from_secs(1);
+const SLOT_QUERY_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// [`Connector::run_while_leader`](crate::Connector::run_while_leader).
+pub(in crate::connector) async fn supervise(
+    mut config: ConnectorConfig,
+    replica_set: &str,
+    mut leadership: watch::Receiver<Option<i32>>,
+    cancelled: CancellationToken,
+) -> Result<(), ConnectorError> {
+    loop {
+        config.status.stand_by();
+        let epoch = tokio::select! {
+            biased;
+            () = cancelled.cancelled() => return Ok(()),
+            epoch = next_epoch(&mut leadership) => epoch,
+            never = wait_for_slot(&config) => match never {},
+        };
+        tracing::info!(epoch, "this member is the leader, so the connector starts");
+        config.kafka.leadership = Some(Leadership::new(replica_set, &config.slot, epoch));
+        let stop = cancelled.child_token();
+        let mut running = Box::pin(suspension::supervise(config.clone(), stop.clone()));
+        tokio::select! {
+            // An error that coincides with the loss of the leadership may be caused by it.
+            biased;
+            _ = leadership.wait_for(|current| *current != Some(epoch)) => stop.cancel(),
+            outcome = &mut running => return outcome,
+        }
+        if let Err(error) = running.await {
+            tracing::warn!(reason = causes::text(&error), "the connector did not stop cleanly");
+        }
+        tracing::info!("this member is no longer the leader, so the connector is on standby");
+        // `auto.init` also adds new tables to the publication, which must not depend on which member leads.
+        let auto_init = config.auto_init;
+        super::pause::revoke_used_permissions(&mut config);
+        config.auto_init = auto_init;
+    }
+}
+
+async fn next_epoch(leadership: &mut watch::Receiver<Option<i32>>) -> i32 {
+    let epoch = leadership.wait_for(Option::is_some).await.ok().and_then(|epoch| *epoch);
+    match epoch {
+        Some(epoch) => epoch,
+        None => std::future::pending().await,
+    }
+}
+
+/// Notes the slot's position once it exists. From then on, a service beside a follower may write events.
+async fn wait_for_slot(config: &ConnectorConfig) -> Infallible {
+    while config.source_options.mode != SourceMode::Polling && config.status.snapshot().confirmed_lsn == Lsn::ZERO {
+        let query = async { slot_state(&Control::connect(&config.postgres).await?, &config.slot).await };
+        if let Ok(Ok(Some(slot))) = timeout(SLOT_QUERY_TIMEOUT, query).await {
+            config.status.set_confirmed(slot.confirmed_flush);
+        }
+        sleep(SLOT_POLL_INTERVAL).await;
+    }
+    std::future::pending().await
+}

@@ -1,0 +1,200 @@
+//! The table in which a replica set of brokers records its leader: one row per set, written by compare-and-swap.
+//!
+//! Each call is a single round trip. A member that freezes therefore holds no lock that could block an election, and a
+//! connection pooler may stand in between.
+
+use pillion_trace_context::causes;
+use thiserror::Error;
+use tokio::sync::Mutex;
+use tokio_postgres::SimpleQueryRow;
+use tokio_postgres::error::SqlState;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::control::{Control, ControlError, ask};
+use super::quoting::literal;
+use super::url::PostgresUrl;
+
+/// The statements name the schema, so that members with different search paths cannot use different tables.
+pub(crate) const REPLICA_SET_TABLE: &str = "pillion_replica_sets";
+
+/// Members may run this concurrently. Default privileges are revoked, because the document contains a secret.
+const CREATE: &str = "DO $$ DECLARE reader text; BEGIN
+    IF to_regclass('public.pillion_replica_sets') IS NOT NULL THEN RETURN; END IF;
+    CREATE TABLE public.pillion_replica_sets (name text PRIMARY KEY, version int8 NOT NULL, system_id int8 NOT NULL,
+        timeline int8 NOT NULL, document text NOT NULL);
+    FOR reader IN SELECT DISTINCT CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END
+        FROM pg_class, aclexplode(relacl) WHERE oid = 'public.pillion_replica_sets'::regclass AND grantee <> relowner
+    LOOP EXECUTE 'REVOKE ALL ON public.pillion_replica_sets FROM ' || reader; END LOOP;
+    EXCEPTION WHEN duplicate_table OR duplicate_object OR unique_violation THEN NULL;
+    END $$";
+
+/// The server's system identifier, and its timeline or NULL if it accepts no writes. A WAL file's name begins with the
+/// timeline; the control file has a new one only after the next checkpoint.
+const SERVER: &str = "(SELECT system_identifier AS system_id,
+    CASE WHEN NOT pg_is_in_recovery() AND current_setting('transaction_read_only') = 'off'
+        THEN ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int8 END AS timeline
+    FROM pg_control_system()) server";
+
+/// A server does not notice that the client of a waiting statement has left, so such statements would pile up.
+const LOCK_TIMEOUT: &str = "set_config('lock_timeout', '2s', true)";
+
+/// A PostgreSQL server and its history.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ServerHistory {
+    /// The system identifier, which a server shares with its physical replicas and backups.
+    pub system_id: i64,
+    /// The timeline, which every promotion and point-in-time recovery raises.
+    pub timeline: u32,
+}
+
+/// A replica set's row. It has no `Debug`, because its document contains a secret.
+#[derive(Clone, PartialEq, Eq)]
+pub struct ReplicaSetRow {
+    /// The value that a swap compares.
+    pub version: i64,
+    /// The server on which the row was written.
+    pub server: ServerHistory,
+    /// Text that only the brokers interpret.
+    pub document: String,
+}
+
+/// A failed call of a [`ReplicaSetTable`]. The message contains neither the URL nor a document.
+#[derive(Debug, Error)]
+#[error("{0}")]
+pub struct ReplicaSetTableError(String);
+
+/// One set's row in `public.pillion_replica_sets`. It connects on demand, and again after a call has failed or was dropped.
+pub struct ReplicaSetTable {
+    url: PostgresUrl,
+    name: String,
+    connection: Mutex<Connection>,
+}
+
+#[derive(Default)]
+struct Connection {
+    idle: Option<Control>,
+    /// An attempt outlives the call that began it. Otherwise a first host that does not respond would use up every
+    /// call's deadline, and the next host would never be tried.
+    attempt: Option<AbortOnDropHandle<Result<Control, ControlError>>>,
+}
+
+impl ReplicaSetTable {
+    /// The row of the set `name`. Nothing is connected or created yet.
+    pub fn new(url: PostgresUrl, name: &str) -> ReplicaSetTable {
+        ReplicaSetTable { url, name: name.to_owned(), connection: Mutex::default() }
+    }
+
+    /// Reads the row together with the identity of the server. A missing table counts as a missing row.
+    ///
+    /// # Errors
+    /// When the server cannot be reached, refuses the query, or is a standby or read-only.
+    pub async fn read(&self) -> Result<(ServerHistory, Option<ReplicaSetRow>), ReplicaSetTableError> {
+        let control = self.take_connection().await?;
+        // A row security policy must cause an error instead of hiding the row.
+        let query = format!(
+            "SELECT {LOCK_TIMEOUT}, set_config('row_security', 'off', true);
+             SELECT server.*, version, stored.system_id, stored.timeline, document
+             FROM {SERVER} LEFT JOIN public.{REPLICA_SET_TABLE} stored ON name = {}",
+            literal(&self.name)
+        );
+        let mut rows = ask(control.client(), &query).await;
+        if has_state(&rows, &SqlState::UNDEFINED_TABLE) {
+            rows = ask(control.client(), &format!("SELECT server.*, NULL, NULL, NULL, NULL FROM {SERVER}")).await;
+        }
+        let rows = rows.map_err(|error| self.explain(&error))?;
+        let Some((row, server)) = rows.last().and_then(|row| Some((row, history(row, 0)?))) else {
+            let reason =
+                "the server is a standby or read-only. Name the primary in --cluster, or list every host there";
+            return Err(ReplicaSetTableError(reason.to_owned()));
+        };
+        let stored = row.get(2).map(|version| {
+            let stored = || {
+                let (version, server) = (version.parse().ok()?, history(row, 3)?);
+                Some(ReplicaSetRow { version, server, document: row.get(5)?.to_owned() })
+            };
+            let reason = "the row is damaged. Delete it from pillion_replica_sets, so that the members restore it";
+            stored().ok_or_else(|| ReplicaSetTableError(reason.to_owned()))
+        });
+        let stored = stored.transpose()?;
+        self.connection.lock().await.idle = Some(control);
+        Ok((server, stored))
+    }
+
+    /// Writes `row` with a synchronous commit, if the server is `row.server` and the stored version is
+    /// `expected_version`. `None` expects no row, and creates the table if it is missing. Returns whether it was written.
+    ///
+    /// # Errors
+    /// When the outcome is unknown: the row may have been written, or may still be.
+    pub async fn swap(&self, expected_version: Option<i64>, row: &ReplicaSetRow) -> Result<bool, ReplicaSetTableError> {
+        let control = self.take_connection().await?;
+        let ReplicaSetRow { version, server: ServerHistory { system_id, timeline }, document } = row;
+        // These settings last until the statement's own transaction has committed.
+        let condition = format!(
+            "FROM {SERVER} WHERE server.system_id = {system_id} AND server.timeline = {timeline}
+             AND {LOCK_TIMEOUT} || set_config('synchronous_commit', 'on', true) IS NOT NULL"
+        );
+        let statement = match expected_version {
+            Some(expected) => format!(
+                "UPDATE public.{REPLICA_SET_TABLE} SET version = {version}, system_id = server.system_id,
+                 timeline = server.timeline, document = $2 {condition} AND name = $1 AND version = {expected}"
+            ),
+            None => format!(
+                "INSERT INTO public.{REPLICA_SET_TABLE} (name, version, system_id, timeline, document)
+                 SELECT $1, {version}, server.*, $2 {condition} ON CONFLICT (name) DO NOTHING"
+            ),
+        };
+        let swapped = async {
+            if expected_version.is_none() {
+                control.client().batch_execute(CREATE).await?;
+            }
+            // As a parameter, the document appears neither in pg_stat_activity nor beside an error in the server's log.
+            Ok(control.client().execute(&statement, &[&self.name, document]).await?)
+        };
+        let swapped = swapped.await;
+        // With a stricter default isolation level, this is how the loser of a race is told.
+        let is_written = !has_state(&swapped, &SqlState::T_R_SERIALIZATION_FAILURE)
+            && swapped.map_err(|error| self.explain(&error))? == 1;
+        self.connection.lock().await.idle = Some(control);
+        Ok(is_written)
+    }
+
+    /// The caller returns the connection only after a success, so one that hangs or leads to a standby is closed.
+    async fn take_connection(&self) -> Result<Control, ReplicaSetTableError> {
+        let mut connection = self.connection.lock().await;
+        if let Some(control) = connection.idle.take() {
+            return Ok(control);
+        }
+        let connect = || {
+            let url = self.url.clone();
+            AbortOnDropHandle::new(tokio::spawn(async move { Control::connect(&url).await }))
+        };
+        let outcome = connection.attempt.get_or_insert_with(connect).await;
+        connection.attempt = None;
+        outcome.map_err(|error| ReplicaSetTableError(error.to_string()))?.map_err(|error| self.explain(&error))
+    }
+
+    fn explain(&self, error: &ControlError) -> ReplicaSetTableError {
+        let refusal = if let ControlError::Query(error) = error { error.as_db_error() } else { None };
+        // Only the message is used, because an error's detail may quote the row.
+        ReplicaSetTableError(match refusal {
+            Some(refusal) if *refusal.code() == SqlState::INSUFFICIENT_PRIVILEGE => format!(
+                "{}. The role in --cluster needs CREATE on the schema public until {REPLICA_SET_TABLE} exists; SELECT, \
+                 INSERT and UPDATE on that table; and EXECUTE on pg_control_system()",
+                refusal.message()
+            ),
+            Some(refusal) => refusal.message().to_owned(),
+            None => causes::text(error)
+                .replace(&self.url.to_string(), "the database")
+                .replace("postgres.url", "cluster.postgres"),
+        })
+    }
+}
+
+/// The system identifier in `column`, and the timeline in the next one.
+fn history(row: &SimpleQueryRow, column: usize) -> Option<ServerHistory> {
+    Some(ServerHistory { system_id: row.get(column)?.parse().ok()?, timeline: row.get(column + 1)?.parse().ok()? })
+}
+
+fn has_state<T>(outcome: &Result<T, ControlError>, state: &SqlState) -> bool {
+    matches!(outcome, Err(ControlError::Query(error)) if error.code() == Some(state))
+}

@@ -1,0 +1,167 @@
+//! A replica set's row in PostgreSQL, and connectors that follow the set's leadership.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use pillion_cdc::{
+    Connector, ConnectorConfig, ReplicaSetRow, ReplicaSetTable, ServerHistory, SourceMode, State, Status,
+};
+use pillion_test_postgres::Server;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+
+use crate::{Running, config, init, until};
+
+const SECRET: &str = "hunter2";
+
+fn table(url: &str, name: &str) -> ReplicaSetTable {
+    ReplicaSetTable::new(url.parse().unwrap(), name)
+}
+
+fn row(version: i64, server: ServerHistory) -> ReplicaSetRow {
+    ReplicaSetRow { version, server, document: format!(r#"{{"secret":"{SECRET}","it's":"\\{version}"}}"#) }
+}
+
+/// Reads as a member does: again and again, giving up on each call after a while.
+async fn eventually_read(table: &ReplicaSetTable) -> (ServerHistory, Option<ReplicaSetRow>) {
+    let (deadline, mut interval) =
+        (Instant::now() + Duration::from_secs(60), tokio::time::interval(Duration::from_millis(20)));
+    loop {
+        match timeout(Duration::from_secs(1), table.read()).await {
+            Ok(Ok(reading)) => return reading,
+            failure => assert!(Instant::now() < deadline, "{:?}", failure.map(Result::err)),
+        }
+        interval.tick().await;
+    }
+}
+
+#[tokio::test]
+async fn one_of_several_swaps_wins_and_survives_a_crash() -> Result<()> {
+    // An asynchronous commit would stay in memory until the crash.
+    let mut server = Server::start_with(&["synchronous_commit=off", "wal_writer_delay=10s"]).await?;
+    let members = [(); 3].map(|()| table(&server.url(), "it's"));
+    let (history, stored) = members[0].read().await?;
+    assert!(stored.is_none() && history.timeline == 1);
+    let mut expected = None;
+    for round in 1..=5 {
+        let rows = [1, 2, 3].map(|member| row(10 * round + member, history));
+        let swaps = members.iter().zip(&rows).map(|(member, row)| member.swap(expected, row));
+        let written = futures_util::future::try_join_all(swaps).await?;
+        let winners: Vec<_> =
+            rows.iter().zip(written).filter_map(|(row, is_written)| is_written.then_some(row)).collect();
+        assert_eq!(winners.len(), 1, "round {round}");
+        assert!(members[1].read().await?.1.as_ref() == Some(winners[0]));
+        expected = Some(winners[0].version);
+    }
+    for other in [ServerHistory { timeline: 2, ..history }, ServerHistory { system_id: -1, ..history }] {
+        assert!(!members[0].swap(expected, &row(99, other)).await?);
+        assert!(!table(&server.url(), "other").swap(None, &row(1, other)).await?);
+    }
+    assert!(table(&server.url(), "other").read().await?.1.is_none());
+
+    assert!(members[0].swap(expected, &row(100, history)).await?);
+    server.stop_immediately().await?;
+    let unknown = members[0].swap(Some(100), &row(101, history)).await.unwrap_err().to_string();
+    let unreachable = members[0].read().await.err().context("the server is down")?.to_string();
+    assert!(!format!("{unknown} {unreachable}").contains("postgresql://"), "{unknown} {unreachable}");
+    server.restart().await?;
+    assert!(eventually_read(&members[0]).await == (history, Some(row(100, history))));
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_ordinary_role_creates_the_table_and_no_other_role_or_log_sees_the_secret() -> Result<()> {
+    let server = Server::start().await?;
+    let client = server.connect().await?;
+    let roles = r#"create role member login; create role "a reader"; revoke create on schema public from public;
+        alter default privileges for role member grant select on tables to "a reader", public"#;
+    client.batch_execute(roles).await?;
+    let member = table(&server.url().replace("postgres@", "member@"), "pillion");
+    let history = member.read().await?.0;
+    let refusal = member.swap(None, &row(1, history)).await.unwrap_err().to_string();
+    assert!(refusal.contains("needs CREATE on the schema public"), "{refusal}");
+    client.batch_execute("grant create on schema public to member").await?;
+    assert!(member.swap(None, &row(1, history)).await?);
+    let may_read = "select has_table_privilege('a reader', 'pillion_replica_sets', 'select')";
+    assert!(!client.query_one(may_read, &[]).await?.get::<_, bool>(0));
+
+    client.batch_execute("begin; select from pillion_replica_sets for update").await?;
+    let blocked = member.swap(Some(1), &row(2, history)).await.unwrap_err().to_string();
+    assert!(blocked.contains("lock timeout"), "{blocked}");
+    assert!(!server.log().contains(SECRET));
+    client
+        .batch_execute("alter table pillion_replica_sets enable row level security, force row level security; commit")
+        .await?;
+    let hidden = member.read().await.err().context("a hidden row is not a missing row")?.to_string();
+    assert!(hidden.contains("row-level security"), "{hidden}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_standby_is_refused_until_it_is_promoted_and_a_silent_host_is_skipped() -> Result<()> {
+    let mut primary = Server::start().await?;
+    let standby = primary.standby("standby", &[]).await?;
+    let silent = TcpListener::bind("127.0.0.1:0").await?;
+    let hosts = format!("{},127.0.0.1:{},127.0.0.1:{}", silent.local_addr()?, standby.port(), primary.port());
+    let member = table(&format!("postgresql://postgres@{hosts}/postgres?connect_timeout=2"), "pillion");
+    let old = eventually_read(&member).await.0;
+    assert!(member.swap(None, &row(1, old)).await?);
+    standby.catch_up_with(&primary).await?;
+    let on_standby = table(&standby.url(), "pillion");
+    let refusal = on_standby.read().await.err().context("a standby may have an old row")?.to_string();
+    assert!(refusal.contains("is a standby"), "{refusal}");
+    assert!(on_standby.swap(Some(1), &row(2, old)).await.is_err());
+
+    primary.stop().await?;
+    standby.promote().await?;
+    let (new, stored) = eventually_read(&member).await;
+    assert_eq!(new, ServerHistory { timeline: 2, ..old });
+    assert!(stored == Some(row(1, old)));
+    assert!(!member.swap(Some(1), &row(2, old)).await?);
+    assert!(member.swap(Some(1), &row(2, new)).await?);
+    Ok(())
+}
+
+/// Starts a follower's connector. Its broker never responds, so as a leader it holds the slot and waits.
+async fn follower(server: &Server, broker: &TcpListener, mode: SourceMode) -> (Running, watch::Sender<Option<i32>>) {
+    let bootstrap_servers = vec![broker.local_addr().unwrap().to_string()];
+    let mut config = ConnectorConfig { bootstrap_servers, ..config(server) };
+    config.source_options.mode = mode;
+    let (leadership, cancelled, status) = (watch::Sender::new(None), CancellationToken::new(), config.status.clone());
+    let task = tokio::spawn(Connector::run_while_leader(config, "pillion", leadership.subscribe(), cancelled.clone()));
+    until_state(&status, State::Standby).await;
+    (Running { task, cancelled, status }, leadership)
+}
+
+async fn until_state(status: &Status, state: State) {
+    until(&format!("{state:?}"), || status.snapshot().state == state).await;
+}
+
+#[tokio::test]
+async fn a_new_leader_takes_the_slot_from_a_deposed_one_that_cannot_take_it_back() -> Result<()> {
+    let (server, broker) = (Server::start().await?, TcpListener::bind("127.0.0.1:0").await?);
+    let client = server.connect().await?;
+    init(&config(&server)).await?;
+    for mode in [SourceMode::Polling, SourceMode::Replication] {
+        let (old, old_leadership) = follower(&server, &broker, mode).await;
+        let (new, new_leadership) = follower(&server, &broker, mode).await;
+        old_leadership.send_replace(Some(1));
+        until_state(&old.status, State::WaitingForBroker).await;
+        new_leadership.send_replace(Some(2));
+        until_state(&new.status, State::WaitingForBroker).await;
+        if mode == SourceMode::Replication {
+            let holder = "select active_pid from pg_replication_slots where slot_name = 'pillion'";
+            let successor: i32 = client.query_one(holder, &[]).await?.get(0);
+            until_state(&old.status, State::Standby).await;
+            assert_eq!(client.query_one(holder, &[]).await?.get::<_, i32>(0), successor);
+            new_leadership.send_replace(None);
+            until_state(&new.status, State::Standby).await;
+            until_state(&old.status, State::WaitingForBroker).await;
+        }
+        old.stop().await?;
+        new.stop().await?;
+    }
+    Ok(())
+}
