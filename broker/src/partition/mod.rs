@@ -158,7 +158,7 @@ impl Partition {
     /// A partition over a recovered log, all of which is durable.
     pub(crate) fn new(topic: Arc<str>, index: i32, internal: bool, log: Log, shared: Arc<PartitionShared>) -> Self {
         let high_watermark = log.end();
-        let replica = shared.replication.as_ref().map(|hub| Replica::new(hub, (log.topic_id(), index)));
+        let replica = shared.replication.as_ref().map(|hub| Replica::new(hub, &log, index));
         let mut state = State {
             log,
             high_watermark,
@@ -179,7 +179,10 @@ impl Partition {
             appended_bytes: 0,
             charged: LogUsage::default(),
         };
-        state.set_committed(state.log.log_start_offset());
+        if state.replica.is_some() {
+            state.log.snapshot_retries();
+            state.set_committed(state.log.log_start_offset());
+        }
         let (slow_until, started, fetched_bytes) = (AtomicI64::new(0), Instant::now(), AtomicU64::new(0));
         Self {
             topic,

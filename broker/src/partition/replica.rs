@@ -8,6 +8,8 @@ mod followers;
 mod following;
 mod hub;
 mod leading;
+#[cfg(test)]
+mod tests;
 
 use std::io;
 use std::sync::Arc;

@@ -18,6 +18,8 @@ use crate::storage::log::{Log, LogError, LogPosition, LogSlice, ReadFrom};
 
 /// How long a truncation waits for each of maintenance, the journal's checkpoint and the log's syncs.
 const QUIESCE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The interval at which a wait for the journal checks whether the term has ended.
+const JOURNAL_POLL: Duration = Duration::from_millis(20);
 
 impl ReplicaLog for Partition {
     fn positions(&self) -> Result<ReplicaPositions, AppendError> {
@@ -161,7 +163,7 @@ impl Partition {
         let upkeep = self.upkeep.try_write_for(QUIESCE_TIMEOUT);
         let rewound = (|| {
             // The first sync may add an entry to the journal, whose reset causes another.
-            let is_idle = || self.await_syncs() && self.await_journal_reset(QUIESCE_TIMEOUT) && self.await_syncs();
+            let is_idle = || self.await_syncs() && self.await_empty_journal() && self.await_syncs();
             if upkeep.is_none() || !is_idle() {
                 let source = std::io::Error::other("its syncs or its maintenance do not finish. Check the disk");
                 return Err(self.follower_state()?.log.failed(source).into());
@@ -182,18 +184,32 @@ impl Partition {
 
     fn replace_log(&self, shorten: impl FnOnce(&mut Log) -> Result<(), LogError>) -> Result<(), ReplicaError> {
         let mut state = self.follower_state()?;
-        let checkpoint = state.checkpoint();
+        let (checkpoint, remembered) = (state.checkpoint(), state.committed_checkpoint());
         let shortened = shorten(&mut state.log);
         let (start, end) = (state.log.log_start_offset(), state.log.end());
         let committed = state.committed().clamp(start, end.offset);
+        let committed = if shortened.is_ok() { committed } else { remembered };
         state.set_committed(committed);
         state.durable = end;
+        state.replica.iter_mut().for_each(|replica| replica.recovered_end = end.offset);
         state.log.producers_mut().touch_all(now_ms());
         self.shared.memory.recharge(&mut state);
         if let Err(error) = &shortened {
             self.go_offline_with(state, &pillion_trace_context::causes::text(error), checkpoint);
         }
         Ok(shortened?)
+    }
+
+    /// Waits until the journal has no entry for the log. Returns false after a timeout or at the term's end. Blocks.
+    fn await_empty_journal(&self) -> bool {
+        let deadline = Instant::now() + QUIESCE_TIMEOUT;
+        while !self.await_journal_reset(JOURNAL_POLL) {
+            let has_ended = self.shared.replication.as_ref().is_none_or(|hub| hub.phase() == LeaderPhase::Ended);
+            if has_ended || Instant::now() > deadline {
+                return false;
+            }
+        }
+        true
     }
 
     /// Waits until the log is synced and no sync of it is queued. Returns false after a timeout or a failure. Blocks.

@@ -14,7 +14,7 @@ use crate::partition::Completion;
 
 /// The completions that may wait for commits before producers are refused. A request that has timed out leaves its
 /// completion behind, so the requests in flight are no bound.
-const WAITERS_MAX: usize = 32 * 1024;
+pub(super) const WAITERS_MAX: usize = 32 * 1024;
 
 /// What a leader's logs may do. A follower's hub stays `Gated` until it has `Ended`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -155,12 +155,12 @@ impl ReplicationHub {
         self.sessions.lock().iter().for_each(|session| session.wake.notify_one());
     }
 
-    /// Records that a log is offline, or has lost committed records.
+    /// Records that a log is offline.
     pub(crate) fn report_failed_log(&self) {
         self.has_failed_log.send_replace(true);
     }
 
-    /// Becomes true when a log is offline or has lost committed records, which may be so from the term's start.
+    /// Becomes true when a log is offline, which may be so from the term's start.
     pub(crate) fn failed_log(&self) -> watch::Receiver<bool> {
         self.has_failed_log.subscribe()
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{Followers, LeaderPhase, LogKey, ReplicationHub};
 use crate::partition::waiters::Ready;
 use crate::partition::{AppendError, Partition, State};
-use crate::storage::log::{LogPosition, ReadFrom};
+use crate::storage::log::{Log, LogPosition, ReadFrom};
 
 /// What a member of a replica set knows of a partition, beyond what a single node does.
 pub(in crate::partition) struct Replica {
@@ -14,6 +14,9 @@ pub(in crate::partition) struct Replica {
     pub(super) followers: Followers,
     /// The offset below which records are known to be committed. Only a gated leader's high watermark is above it.
     pub(super) committed: i64,
+    /// The log's end when it was last opened. Recovery treats all markers below it as committed, so compaction waits
+    /// until they are.
+    pub(super) recovered_end: i64,
     /// Set while the log is being shortened.
     pub(super) rewind: Option<Rewind>,
 }
@@ -30,8 +33,9 @@ impl Rewind {
 }
 
 impl Replica {
-    pub(in crate::partition) fn new(hub: &Arc<ReplicationHub>, key: LogKey) -> Box<Self> {
-        Box::new(Self { hub: Arc::clone(hub), key, followers: Followers::default(), committed: 0, rewind: None })
+    pub(in crate::partition) fn new(hub: &Arc<ReplicationHub>, log: &Log, index: i32) -> Box<Self> {
+        let (hub, key, recovered_end) = (Arc::clone(hub), (log.topic_id(), index), log.next_offset());
+        Box::new(Self { hub, key, followers: Followers::default(), committed: 0, recovered_end, rewind: None })
     }
 
     pub(in crate::partition) fn rewind(&self) -> Option<Rewind> {
@@ -97,11 +101,16 @@ impl State {
         self.advance(position)
     }
 
+    pub(super) fn committed_checkpoint(&self) -> i64 {
+        let limited = |replica: &Replica| replica.committed.min(replica.rewind.unwrap_or(Rewind::UNLIMITED).end_offset);
+        self.replica.as_deref().map_or(0, limited)
+    }
+
     /// The offset below which compaction may remove records.
     pub(in crate::partition) fn cleanable_below(&self) -> i64 {
         match &self.replica {
             None => self.high_watermark.offset,
-            Some(replica) if replica.rewind.is_some() => 0,
+            Some(replica) if replica.rewind.is_some() || replica.committed < replica.recovered_end => 0,
             Some(replica) => replica.committed.min(replica.followers.cleanable_below(&replica.hub)),
         }
     }
@@ -140,29 +149,26 @@ impl Partition {
 
     /// The high watermark to remember across a restart; 0 on a single node.
     pub(crate) fn committed_checkpoint(&self) -> i64 {
-        let state = self.state.lock();
-        let limited = |replica: &Replica| replica.committed.min(replica.rewind.unwrap_or(Rewind::UNLIMITED).end_offset);
-        state.replica.as_deref().map_or(0, limited)
+        self.state.lock().committed_checkpoint()
     }
 
-    /// Prepares a replica that was just opened, with the high watermark that the checkpoint file remembers. Blocks.
+    /// Prepares a replica that was just opened, with the high watermark that the checkpoint file remembers. A log that
+    /// ends below it stays offline until the member is rebuilt, because the member must not be elected. Blocks.
     pub(crate) fn resume_replica(&self, high_watermark: i64) {
         let mut guard = self.state.lock();
         let state = &mut *guard;
         let Some(replica) = &mut state.replica else { return };
-        if state.closed.is_some() {
+        let end = state.log.next_offset();
+        if state.closed.is_some() || end < high_watermark {
             replica.committed = high_watermark;
-            return replica.hub.report_failed_log();
-        }
-        let log_end_offset = state.log.next_offset();
-        if high_watermark > log_end_offset {
-            tracing::error!(
-                topic = %self.topic, partition = self.index, log_end_offset, high_watermark,
-                "the log has lost committed records, which must be copied from another member. Check the disk"
-            );
             replica.hub.report_failed_log();
+            if state.closed.is_none() {
+                drop(guard);
+                self.go_offline(&format!("the log ends at offset {end} but was committed up to {high_watermark}"));
+            }
+            return;
         }
-        state.set_committed(high_watermark.clamp(state.log.log_start_offset(), log_end_offset));
+        state.set_committed(high_watermark.max(state.log.log_start_offset()));
         let saved = state.log.forget_lost_epochs();
         drop(guard);
         if let Err(error) = saved {

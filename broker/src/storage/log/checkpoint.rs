@@ -11,6 +11,8 @@ use crate::storage::disk::{Disk, FileKind};
 pub(super) const LEADER_EPOCHS: &str = "leader-epoch-checkpoint";
 /// The file with the topic's id.
 const PARTITION_METADATA: &str = "partition.metadata";
+/// With more producers, a snapshot of all their recent batches could be too large to read.
+const RETRYING_PRODUCERS_MAX: usize = 50_000;
 
 impl Log {
     /// The work that makes all appends so far durable. The caller syncs it without holding the log, then calls
@@ -188,7 +190,11 @@ impl Log {
     /// Writes a snapshot of the producers as of the log's end.
     pub(super) fn write_snapshot(&mut self) -> io::Result<()> {
         let checkpointed = self.recovery_point.checkpointed();
-        self.snapshots.write(&self.files, &self.segments, &self.producers, &mut self.dirty, checkpointed)
+        let entries = || match self.snapshots_retries && self.producers.len() <= RETRYING_PRODUCERS_MAX {
+            true => self.producers.snapshot_with_retries(),
+            false => self.producers.snapshot(),
+        };
+        self.snapshots.write(&self.files, &self.segments, entries, &mut self.dirty, checkpointed)
     }
 }
 

@@ -106,6 +106,8 @@ pub(crate) struct Log {
     topic_id: Uuid,
     /// An append does not roll a segment smaller than this, whatever the settings say.
     roll_bytes_min: u64,
+    /// See [`Log::snapshot_retries`].
+    snapshots_retries: bool,
 }
 
 impl Log {
@@ -127,12 +129,20 @@ impl Log {
             files,
             topic_id,
             roll_bytes_min: 0,
+            snapshots_retries: false,
         }
     }
 
     /// An empty log with the same directory and settings, for [`Log::recover`].
     pub(crate) fn unopened(&self) -> Self {
-        Self::nothing(self.files.pool(), self.directory(), self.topic_id, Arc::clone(&self.config))
+        let log = Self::nothing(self.files.pool(), self.directory(), self.topic_id, Arc::clone(&self.config));
+        Self { snapshots_retries: self.snapshots_retries, ..log }
+    }
+
+    /// Makes snapshots keep all batches that producers may retry. A replica is reopened to become the leader while they
+    /// are in flight, and they may be too large for recovery to find in the log's tail.
+    pub(crate) fn snapshot_retries(&mut self) {
+        self.snapshots_retries = true;
     }
 
     /// Counts the parts that take more memory as the log grows.

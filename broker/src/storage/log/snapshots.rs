@@ -5,7 +5,7 @@ use std::io::{self, IoSlice};
 use super::dirty::{DirtyFiles, FileName};
 use super::files::LogFiles;
 use super::format::{names, producer_snapshot};
-use super::{ProducerStates, Segments};
+use super::{ProducerSnapshotEntry, ProducerStates, Segments};
 
 /// The largest snapshot that is read: a hundred thousand producers.
 const FILE_BYTES_MAX: usize = 16 << 20;
@@ -54,12 +54,12 @@ impl ProducerSnapshots {
         self.latest
     }
 
-    /// Writes `producers` as of the log's end, and removes the older snapshots below `checkpointed`.
+    /// Writes the producers' `entries` as of the log's end, and removes the older snapshots below `checkpointed`.
     pub(super) fn write(
         &mut self,
         files: &LogFiles,
         segments: &Segments,
-        producers: &ProducerStates,
+        entries: impl FnOnce() -> Vec<ProducerSnapshotEntry>,
         dirty: &mut DirtyFiles,
         checkpointed: i64,
     ) -> io::Result<()> {
@@ -68,7 +68,7 @@ impl ProducerSnapshots {
             return Ok(());
         }
         let file = files.disk().open(&files.path_of(&names::snapshot_file(offset)))?;
-        let content = producer_snapshot::encode(&producers.snapshot());
+        let content = producer_snapshot::encode(&entries());
         file.truncate(0)?;
         file.write_at(0, &mut [IoSlice::new(&content)])?;
         dirty.mark(FileName::Snapshot(offset), file, true);

@@ -14,6 +14,9 @@
 //!    34 int32 coordinator epoch    of its last marker; −1 none
 //!    38 int64 first offset of its open transaction    −1 none
 //! ```
+//!
+//! A member of a replica set writes an entry for each of a producer's recent batches, oldest first. A reader that expects
+//! one entry for each producer keeps the last.
 
 use super::{FormatError, field};
 

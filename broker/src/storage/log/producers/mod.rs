@@ -187,6 +187,15 @@ impl ProducerStates {
         entries
     }
 
+    /// As [`ProducerStates::snapshot`], with an entry for every batch that a producer may retry.
+    pub(super) fn snapshot_with_retries(&self) -> Vec<ProducerSnapshotEntry> {
+        let producers = self.known.iter().flat_map(|known| &known.producers);
+        let mut entries = self.snapshot();
+        entries.extend(producers.flat_map(|(id, producer)| producer.earlier_snapshots(*id)));
+        entries.sort_unstable_by_key(|entry| (entry.producer_id, entry.last_offset));
+        entries
+    }
+
     /// What a snapshot file kept. Its transactions without a marker are open again; those with one are settled.
     pub(super) fn restore(entries: Vec<ProducerSnapshotEntry>) -> Self {
         if entries.is_empty() {
@@ -194,7 +203,7 @@ impl ProducerStates {
         }
         let mut known = Known::default();
         for entry in entries {
-            let producer = Producer::restore(&entry);
+            let producer = Producer::restore(&entry, known.producers.remove(&entry.producer_id));
             if let Some(first_offset) = producer.open_transaction() {
                 known.transactions.begin(first_offset, entry.producer_id);
             }

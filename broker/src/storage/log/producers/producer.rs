@@ -131,8 +131,18 @@ impl Producer {
         }
     }
 
-    pub(super) fn restore(entry: &ProducerSnapshotEntry) -> Self {
-        let mut batches = RecentBatches::default();
+    /// The entries for the batches before the last one, oldest first.
+    pub(super) fn earlier_snapshots(&self, producer_id: i64) -> impl Iterator<Item = ProducerSnapshotEntry> {
+        let (entry, batches) = (self.snapshot(producer_id), self.batches.as_slice());
+        batches[..batches.len().saturating_sub(1)].iter().map(move |batch| {
+            let KnownBatch { last_sequence, last_offset, offset_delta } = *batch;
+            ProducerSnapshotEntry { last_sequence, last_offset, offset_delta, ..entry }
+        })
+    }
+
+    /// The producer of `entry`, with the batches of its `earlier` entries.
+    pub(super) fn restore(entry: &ProducerSnapshotEntry, earlier: Option<Box<Self>>) -> Self {
+        let mut batches = earlier.map(|earlier| earlier.batches).unwrap_or_default();
         if entry.last_offset >= 0 {
             let ProducerSnapshotEntry { last_sequence, last_offset, offset_delta, .. } = *entry;
             batches.push(KnownBatch { last_sequence, last_offset, offset_delta });
