@@ -19,6 +19,7 @@ mod metadata;
 mod metrics;
 mod partition;
 mod platform;
+mod replication;
 mod security;
 mod server;
 mod spans;

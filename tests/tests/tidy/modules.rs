@@ -17,6 +17,7 @@ const ORDERS: &[Order] = &[
             "inspect",
             "server",
             "api",
+            "replication",
             "state",
             "spans",
             "coordinator",
