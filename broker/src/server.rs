@@ -6,6 +6,7 @@ pub(crate) mod kafka_directory;
 pub(crate) mod leftovers;
 mod listeners;
 mod maintenance;
+pub(crate) mod member;
 pub(crate) mod observer;
 mod opening;
 mod serving;

@@ -156,7 +156,6 @@ impl BrokerState {
         let (topics, topic_changes) = (Arc::new(Topics::default()), Mutex::default());
         let checkpoint_files = CheckpointFiles::default();
         let limits = Limits::of(&config);
-        limits.log(&settings);
         let memory = CoordinatorMemory::new(limits.coordinator_bytes);
         let authorizer = config
             .authorization

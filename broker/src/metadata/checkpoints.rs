@@ -3,10 +3,11 @@
 //! Kafka's names and format. They are replaced as a whole, so a crash leaves the old or the new ones; a log's start
 //! is written down before the segments below it go, and its recovery point after what it speaks of was synced.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 
@@ -80,6 +81,19 @@ fn offset_of(offsets: &Offsets, topic: &str, partition: i32) -> Option<i64> {
     let partitions = offsets.get(topic)?;
     let place = partitions.binary_search_by_key(&partition, |(index, _)| *index).ok()?;
     Some(partitions[place].1)
+}
+
+/// Removes partitions from the files, while no log is open. Blocks.
+pub(crate) fn forget(disk: &dyn Disk, root: &Path, partitions: &[(Arc<str>, i32)]) -> io::Result<()> {
+    let forgotten: HashSet<_> = partitions.iter().map(|(topic, index)| (&**topic, *index)).collect();
+    for path in [CLEANED, LOG_STARTS, RECOVERY_POINTS, HIGH_WATERMARKS].map(|name| root.join(name)) {
+        let Some(offsets) = read(disk, &path)? else { continue };
+        let all =
+            offsets.iter().flat_map(|(topic, all)| all.iter().map(move |(index, offset)| (&**topic, *index, *offset)));
+        let kept = all.filter(|(topic, index, _)| !forgotten.contains(&(*topic, *index)));
+        disk.replace_small(&path, offset_checkpoint::encode(kept).as_bytes())?;
+    }
+    Ok(())
 }
 
 /// Writes the files, one writer at a time.

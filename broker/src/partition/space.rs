@@ -85,6 +85,11 @@ impl SpaceGuard {
         self.low.load(Ordering::Relaxed)
     }
 
+    /// The last result of [`SpaceGuard::is_low`]. It does not touch the disk.
+    pub(crate) fn was_low(&self) -> bool {
+        self.low.load(Ordering::Relaxed)
+    }
+
     /// The space there is, and the bytes that must be free; `None` when the file system does not report its size.
     pub(crate) fn look(&self, disk: &dyn Disk) -> Option<(Space, u64)> {
         let space = disk.space(&self.directory).ok().filter(|space| space.total > 0)?;

@@ -111,6 +111,7 @@ impl Authentication {
 }
 
 /// The security settings of a broker, with the files that they name loaded.
+#[derive(Clone)]
 pub(crate) struct LoadedSecurity {
     pub(crate) listeners: Vec<Arc<ListenerSecurity>>,
     users: bootstrap::Users,

@@ -3,16 +3,21 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 
 use super::error::StartError;
 use crate::api::connection::SecuredListener;
-use crate::api::network::listener::BoundListener;
+use crate::api::network::listener::{BoundListener, Listener};
 use crate::config::{BrokerConfig, ListenerConfig, SecurityProtocol};
 use crate::security::authentication::{
     InternalAccess, InternalToken, ListenerSecurity, LoadedSecurity, SecurityConfigError,
 };
 
+/// The most connections that one call closes on each socket.
+const CLOSED_MAX: usize = 256;
+
 /// The configured listeners, and the internal one if this process could not use a configured one freely.
+#[derive(Clone)]
 pub(super) struct Listeners {
     pub(super) bound: Vec<SecuredListener>,
     pub(super) internal_access: Option<InternalAccess>,
@@ -59,9 +64,22 @@ impl Listeners {
         Ok(Self { bound: listeners, internal_access: Some(access) })
     }
 
+    pub(super) fn configured(&self) -> impl Iterator<Item = &Listener> {
+        self.bound.iter().filter(|listener| !listener.is_internal).map(|listener| &*listener.bound.listener)
+    }
+
     /// The names and bound addresses of the configured listeners.
     pub(super) fn addresses(&self) -> Vec<(String, SocketAddr)> {
-        let configured = self.bound.iter().filter(|listener| !listener.is_internal);
-        configured.map(|one| (one.bound.listener.name.clone(), one.bound.listener.bound)).collect()
+        self.configured().map(|listener| (listener.name.clone(), listener.bound)).collect()
+    }
+
+    /// Closes the connections that wait to be accepted, so that their clients try another broker.
+    pub(super) fn close_waiting_connections(&self) {
+        let mut context = Context::from_waker(Waker::noop());
+        for socket in self.bound.iter().flat_map(|listener| &listener.bound.sockets) {
+            for _ in 0..CLOSED_MAX {
+                let Poll::Ready(Ok(_)) = socket.poll_accept(&mut context) else { break };
+            }
+        }
     }
 }

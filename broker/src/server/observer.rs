@@ -2,12 +2,14 @@
 
 pub(crate) mod enforcement;
 mod listing;
+mod observed;
 mod share_groups;
 mod visibility;
 
-use std::sync::{Arc, Weak};
+use std::any::Any;
+use std::sync::Arc;
 
-use crate::api::dispatch::{APIS, RequestResources};
+use crate::api::dispatch::APIS;
 use crate::clock::now_ms;
 use crate::coordinator::groups::coordinator::HostedShard;
 use crate::coordinator::groups::description::{GroupType, ListedGroup};
@@ -16,6 +18,8 @@ use crate::coordinator::transactions::state::TransactionState;
 use crate::metadata::catalogue::{Topic, TopicsSnapshot};
 use crate::partition::Reserve;
 use crate::state::BrokerState;
+use observed::Earlier;
+pub(crate) use observed::Observed;
 pub use share_groups::ShareSnapshot;
 use visibility::Visibility;
 
@@ -27,9 +31,14 @@ use crate::metrics::{
 /// Looks at a broker: cheap to clone, and of no consequence to it.
 #[derive(Clone)]
 pub struct BrokerObserver {
-    state: Weak<BrokerState>,
-    resources: Weak<RequestResources>,
+    observed: Observed,
+    pub(super) membership: Option<Arc<dyn Membership>>,
     visibility: Visibility,
+}
+
+/// The part that a replica set has in its member's readiness.
+pub(crate) trait Membership: Any + Send + Sync {
+    fn unready(&self) -> Option<Unready>;
 }
 
 /// Why a broker does not serve everything it is there for.
@@ -49,16 +58,22 @@ pub enum Unready {
 }
 
 impl BrokerObserver {
-    pub(crate) fn new(state: &Arc<BrokerState>, resources: &Arc<RequestResources>) -> Self {
-        Self { state: Arc::downgrade(state), resources: Arc::downgrade(resources), visibility: Visibility::default() }
+    pub(crate) fn new(observed: Observed, membership: Option<Arc<dyn Membership>>) -> Self {
+        Self { observed, membership, visibility: Visibility::default() }
+    }
+
+    pub(crate) fn observed(&self) -> &Observed {
+        &self.observed
     }
 
     /// Everything that keeps the broker from serving as it should; nothing when all is well. Partitions that are offline
     /// are not among it: others are served, and a restart without a look at the disk would not mend them.
     #[must_use]
     pub fn unready(&self) -> Vec<Unready> {
-        let Some(state) = self.state.upgrade() else { return vec![Unready::Stopped] };
-        let mut reasons = Vec::new();
+        let mut reasons = Vec::from_iter(self.membership.as_deref().and_then(Membership::unready));
+        let Some(state) = self.observed.state.upgrade() else {
+            return if self.membership.is_some() { reasons } else { vec![Unready::Stopped] };
+        };
         if state.groups.shards().any(|shard| shard.ask(|_, _| ()).is_err()) {
             reasons.push(Unready::Loading("consumer groups"));
         }
@@ -82,14 +97,14 @@ impl BrokerObserver {
     /// system. The broker is not ready while there is one. It is cleared when a test write, tried every second, succeeds.
     #[must_use]
     pub fn write_failure(&self) -> Option<String> {
-        let failure = self.state.upgrade()?.partitions.space.reserve()?.failure()?;
+        let failure = self.observed.state.upgrade()?.partitions.space.reserve()?.failure()?;
         (!failure.is_out_of_space).then_some(failure.message)
     }
 
     /// The counts of logins, and the expiry of the listeners' certificates; `None` once the broker has stopped.
     #[must_use]
     pub fn authentication(&self) -> Option<AuthenticationSnapshot> {
-        let state = self.state.upgrade()?;
+        let state = self.observed.state.upgrade()?;
         let certificates = state.authentication.listeners.iter().filter_map(|listener| {
             Some((listener.name.clone(), listener.tls.as_ref()?.server.certificate().expires_at()))
         });
@@ -104,14 +119,17 @@ impl BrokerObserver {
     /// milliseconds, so it is called on a thread that may block.
     #[must_use]
     pub fn snapshot(&self, limits: SnapshotLimits) -> Option<BrokerSnapshot> {
-        let state = self.state.upgrade()?;
+        let (state, earlier) = self.observed.counted()?;
         let topics = state.topics.snapshot();
         let metrics = &*state.metrics;
         let mut snapshot = BrokerSnapshot {
             cluster_id: state.cluster_id.clone(),
             node_id: state.config.node_id,
             apis: apis(&state),
-            network: network(&state, self.resources.upgrade().map_or(0, |resources| resources.memory.in_use())),
+            network: network(
+                &state,
+                self.observed.resources.upgrade().map_or(0, |resources| resources.memory.in_use()),
+            ),
             syncs: metrics.syncs.snapshot(),
             sync_failures: metrics.sync_failures.get(),
             unsynced_bytes: state.partitions.dirty.bytes(),
@@ -122,7 +140,7 @@ impl BrokerObserver {
             open_transactions: open_transactions(&state),
             ..BrokerSnapshot::default()
         };
-        add_topics(&mut snapshot, &topics, limits);
+        add_topics(&mut snapshot, &topics, &earlier, limits);
         add_groups(&mut snapshot, &state, &topics, limits);
         snapshot.topics.retain(|topic| self.visibility.shows_topic(&topic.name));
         snapshot.groups.retain(|group| self.visibility.shows_group(&group.name));
@@ -163,9 +181,9 @@ fn open_transactions(state: &BrokerState) -> usize {
     state.transactions.shards().filter_map(|shard| shard.ask(|core, _| core.list(now_ms())).ok()).map(of_shard).sum()
 }
 
-fn add_topics(snapshot: &mut BrokerSnapshot, topics: &TopicsSnapshot, limits: SnapshotLimits) {
+fn add_topics(snapshot: &mut BrokerSnapshot, topics: &TopicsSnapshot, earlier: &Earlier, limits: SnapshotLimits) {
     for topic in topics.sorted() {
-        let seen = topic_snapshot(&topic);
+        let seen = topic_snapshot(&topic, earlier);
         snapshot.topic_count += 1;
         snapshot.partition_count += seen.partitions;
         snapshot.offline_partition_count += seen.offline_partitions;
@@ -176,7 +194,8 @@ fn add_topics(snapshot: &mut BrokerSnapshot, topics: &TopicsSnapshot, limits: Sn
     }
 }
 
-fn topic_snapshot(topic: &Topic) -> TopicSnapshot {
+fn topic_snapshot(topic: &Topic, earlier: &Earlier) -> TopicSnapshot {
+    let [appended_records, appended_bytes, fetched_bytes] = earlier.topics.get(&topic.id).copied().unwrap_or_default();
     let mut seen = TopicSnapshot {
         name: topic.name.to_string(),
         is_internal: topic.is_internal(),
@@ -185,9 +204,9 @@ fn topic_snapshot(topic: &Topic) -> TopicSnapshot {
         log_bytes: 0,
         log_start_offsets: 0,
         high_watermarks: 0,
-        appended_records: 0,
-        appended_bytes: 0,
-        fetched_bytes: 0,
+        appended_records,
+        appended_bytes,
+        fetched_bytes,
     };
     for partition in &topic.partitions {
         partition.add_to(&mut seen);

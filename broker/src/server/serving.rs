@@ -17,7 +17,7 @@ use crate::state::BrokerState;
 pub(super) struct Serving {
     pub(super) state: Arc<BrokerState>,
     pub(super) resources: Arc<RequestResources>,
-    tasks: TaskTracker,
+    pub(super) tasks: TaskTracker,
     stop: CancellationToken,
     _stop_on_drop: DropGuard,
     maintenance: Option<Maintenance>,

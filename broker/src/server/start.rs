@@ -5,12 +5,16 @@ use std::sync::Arc;
 
 use super::error::{StartError, StopError};
 use super::listeners::{Listeners, load_security};
-use super::observer::BrokerObserver;
+use super::member::Member;
+use super::member::handle::{MemberError, ReplicaSet};
+use super::observer::{BrokerObserver, Observed};
 use super::serving::Serving;
 use super::storage::Storage;
 use crate::config::{BrokerConfig, Durability};
+use crate::membership::Arbiter;
 use crate::security::authentication::bootstrap::Users;
 use crate::security::authentication::{InternalAccess, LoadedSecurity};
+use crate::storage::data_directory::DataDirectory;
 use crate::storage::disk::{Disk, RealDisk};
 
 /// A broker to be started.
@@ -21,8 +25,12 @@ pub struct RunningBroker {
     addresses: Vec<(String, SocketAddr)>,
     internal_access: Option<InternalAccess>,
     observer: BrokerObserver,
-    serving: Serving,
-    storage: Storage,
+    node: Node,
+}
+
+enum Node {
+    Single(Serving, Box<Storage>),
+    Member(Member),
 }
 
 impl Broker {
@@ -46,26 +54,56 @@ impl Broker {
             tracing::warn!("log.durability=async: acknowledged records can be lost in a power failure");
         }
         let open = move || {
-            let storage = Storage::lock(disk, &mut config)?;
-            Ok::<_, StartError>((storage.open(config, security)?, storage))
+            let storage = Storage::lock(disk, &mut config, DataDirectory::open)?;
+            Ok::<_, StartError>((storage.open(config, security, None)?, storage))
         };
         let (state, storage) = tokio::task::spawn_blocking(open).await.map_err(|_| StartError::RuntimeEnded)??;
         let mut serving = Serving::new(state);
         serving.start_coordinators();
         serving.start_maintenance();
         serving.accept_clients(&listeners);
-        let observer = BrokerObserver::new(&serving.state, &serving.resources);
-        Ok(RunningBroker {
-            addresses: listeners.addresses(),
-            internal_access: listeners.internal_access,
-            observer,
-            serving,
-            storage,
-        })
+        let observed = Observed::default();
+        observed.show(&serving.state, &serving.resources);
+        Ok(RunningBroker::new(listeners, BrokerObserver::new(observed, None), Node::Single(serving, Box::new(storage))))
+    }
+
+    /// Starts a broker as a member of the replica set whose row `arbiter` holds. The first member creates the set and
+    /// keeps its data, and nodes with empty data directories join it.
+    ///
+    /// This returns without waiting for the arbiter or the other members. [`RunningBroker::replica_set`] reports the
+    /// progress, and a refusal by the set.
+    ///
+    /// # Errors
+    /// [`MemberError`]; nothing is left running then.
+    pub async fn start_member(config: BrokerConfig, arbiter: Arc<dyn Arbiter>) -> Result<RunningBroker, MemberError> {
+        Self::start_member_on(Arc::new(RealDisk), config, arbiter).await
+    }
+
+    /// Starts a member on a disk of the caller's.
+    ///
+    /// # Errors
+    /// As [`Broker::start_member`].
+    pub async fn start_member_on(
+        disk: Arc<dyn Disk>,
+        config: BrokerConfig,
+        arbiter: Arc<dyn Arbiter>,
+    ) -> Result<RunningBroker, MemberError> {
+        let (member, listeners, observer) = Member::start(disk, config, arbiter).await?;
+        Ok(RunningBroker::new(listeners, observer, Node::Member(member)))
     }
 }
 
 impl RunningBroker {
+    fn new(listeners: Listeners, observer: BrokerObserver, node: Node) -> Self {
+        Self { addresses: listeners.addresses(), internal_access: listeners.internal_access, observer, node }
+    }
+
+    /// The broker's replica set, if it was started as a member of one.
+    #[must_use]
+    pub fn replica_set(&self) -> Option<ReplicaSet> {
+        self.observer.replica_set()
+    }
+
     /// Where each listener is bound, by its name.
     #[must_use]
     pub fn addresses(&self) -> &[(String, SocketAddr)] {
@@ -94,7 +132,7 @@ impl RunningBroker {
     /// Bytes of large requests that are being received or worked on: what `queued.max.request.bytes` bounds.
     #[must_use]
     pub fn request_bytes_in_use(&self) -> usize {
-        self.serving.resources.memory.in_use()
+        self.observer.observed().resources.upgrade().map_or(0, |resources| resources.memory.in_use())
     }
 
     /// Takes from another configuration what can be changed while the broker runs; what was changed by requests stays
@@ -105,8 +143,12 @@ impl RunningBroker {
     /// # Errors
     /// [`StopError::RuntimeEnded`].
     pub async fn reload(&self, mut config: BrokerConfig) -> Result<Vec<&'static str>, StopError> {
-        config.fit_to_volume(self.serving.state.config.topic_defaults().volume);
-        let state = Arc::clone(&self.serving.state);
+        let held_back = match &self.node {
+            Node::Single(..) => Vec::new(),
+            Node::Member(member) => member.reload(&mut config).await,
+        };
+        let Some(state) = self.observer.observed().state.upgrade() else { return Ok(held_back) };
+        config.fit_to_volume(state.config.topic_defaults().volume);
         state.authentication.reload().await;
         let reloaded = tokio::task::spawn_blocking(move || {
             match Users::load(&state.config) {
@@ -118,12 +160,15 @@ impl RunningBroker {
         reloaded.await.map_err(|_| StopError::RuntimeEnded)
     }
 
-    /// Stops cleanly: the next start finds nothing to recover.
+    /// Stops cleanly: the next start finds nothing to recover. A replica set's leader hands over first.
     ///
     /// # Errors
     /// [`StopError`] when something could not be synced; the next start recovers then.
     pub async fn shutdown(self) -> Result<(), StopError> {
-        let Self { serving, storage, .. } = self;
+        let (serving, storage) = match self.node {
+            Node::Single(serving, storage) => (serving, storage),
+            Node::Member(member) => return member.shutdown().await,
+        };
         let state = serving.stop().await;
         let close = move || storage.close(&state);
         tokio::task::spawn_blocking(close).await.map_err(|_| StopError::RuntimeEnded)?

@@ -3,19 +3,25 @@
 //! Open: replay the catalogue or take over what Kafka left, begin a leader epoch if the last stop was not clean, and
 //! open every log. Close: sync and trim the logs, and leave the clean-stop marker.
 
-use std::sync::Arc;
+use std::io;
+use std::path::Path;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Once};
+
+use parking_lot::Mutex;
 
 use super::error::{StartError, StopError};
 use crate::api::dispatch::APIS;
 use crate::clock::now_ms;
 use crate::config::topic::{TopicConfig, TopicConfigError};
 use crate::config::{BrokerConfig, SettingsInForce, Volume};
-use crate::metadata::catalogue::{Catalogue, CatalogueError, TopicRecord};
-use crate::metadata::checkpoints::Checkpoints;
+use crate::metadata::catalogue::{Catalogue, CatalogueError, CatalogueRole, TopicRecord};
+use crate::metadata::checkpoints::{self, Checkpoints};
 use crate::metrics::Metrics;
 use crate::partition::sync::{DirtyBytes, SyncScheduler};
 use crate::partition::{
-    ClosingSync, DeferredSyncs, GuardedDisk, Journal, LogMemory, PartitionShared, Reserve, Signal, SpaceGuard,
+    ClosingSync, DeferredSyncs, GuardedDisk, Journal, LogMemory, PartitionShared, ReplicationHub, Reserve, Signal,
+    SpaceGuard,
 };
 use crate::security::authentication::LoadedSecurity;
 use crate::security::authorizer::Authorizer;
@@ -30,57 +36,76 @@ use crate::storage::journal;
 /// Logs to be closed above which the whole file system is synced instead of each file.
 const SYNCED_ONE_BY_ONE_MAX: usize = 64;
 
+/// [`DataDirectory::open`] or [`DataDirectory::open_as_member`].
+type OpenDirectory = fn(Arc<dyn Disk>, &Path, i32) -> Result<DataDirectory, DataDirectoryError>;
+
 /// A data directory, with everything that outlasts the closing of its logs. All methods block.
 pub(super) struct Storage {
-    pub(super) directory: DataDirectory,
+    pub(super) directory: Mutex<DataDirectory>,
     pub(super) disk: Arc<dyn Disk>,
     reserve: Arc<Reserve>,
     maintenance: Arc<Signal>,
     metrics: Arc<Metrics>,
+    limits_logged: Once,
 }
 
 impl Storage {
     /// Locks the data directory, and fits `config` to its volume.
-    pub(super) fn lock(disk: Arc<dyn Disk>, config: &mut BrokerConfig) -> Result<Self, StartError> {
+    pub(super) fn lock(
+        disk: Arc<dyn Disk>,
+        config: &mut BrokerConfig,
+        open: OpenDirectory,
+    ) -> Result<Self, StartError> {
         let (root, maintenance) = (&config.data_directory, Arc::<Signal>::default());
         let reserve = Arc::new(Reserve::new(disk, root, Arc::clone(&maintenance)));
         let disk: Arc<dyn Disk> = Arc::new(GuardedDisk(Arc::clone(&reserve)));
-        let directory = DataDirectory::open(Arc::clone(&disk), root, config.node_id)?;
+        let directory = Mutex::new(open(Arc::clone(&disk), root, config.node_id)?);
         config.fit_to_volume(Volume::of_bytes(disk.space(root).map_or(0, |space| space.total)));
-        Ok(Self { directory, disk, reserve, maintenance, metrics: Arc::new(Metrics::new(APIS.len())) })
+        Ok(Self {
+            directory,
+            disk,
+            reserve,
+            maintenance,
+            metrics: Arc::new(Metrics::new(APIS.len())),
+            limits_logged: Once::new(),
+        })
     }
 
-    pub(super) fn open(&self, config: BrokerConfig, security: LoadedSecurity) -> Result<BrokerState, StartError> {
+    /// Opens the logs of a single node, or with `replica` those of one term of a replica set's member.
+    pub(super) fn open(
+        &self,
+        config: BrokerConfig,
+        security: LoadedSecurity,
+        replica: Option<(Arc<ReplicationHub>, CatalogueRole)>,
+    ) -> Result<BrokerState, StartError> {
         let open_files = descriptors::raise_limit().min(LogMemory::open_files_max(&config));
-        let (root, clean) = (config.data_directory.clone(), self.directory.was_stopped_cleanly());
+        let (root, mut directory) = (config.data_directory.clone(), self.directory.lock());
         let failed = |source| StartError::Catalogue { directory: root.clone(), source };
         let files = Arc::new(OpenFiles::new(Arc::clone(&self.disk), open_files));
-        let catalogue = Catalogue::open(&files, &root, clean).map_err(failed)?;
-        // Kafka ignores a journal, so its entries say nothing about the segments of a directory that is adopted.
-        let is_journal_obsolete = clean || catalogue.is_new();
-        if catalogue.is_new()
-            && let Some(adoption) = kafka_directory::find(&*self.disk, &root, config.node_id, &config.topic_defaults())?
-        {
-            adoption.store(&catalogue).map_err(failed)?;
-        }
         let space = SpaceGuard::new(root.clone(), config.free_bytes_min).with_reserve(Arc::clone(&self.reserve));
-        let leader_epoch = begin_leader_epoch(&catalogue, clean, &space).map_err(failed)?;
-        let scheduler = SyncScheduler::default();
-        let shared = Arc::new(PartitionShared {
-            replication: None,
-            journal: Journal::of(&config, &files, &scheduler),
-            files,
-            scheduler,
-            dirty: config.unsynced_bytes_max.map(DirtyBytes::new).unwrap_or_default(),
-            deferred: DeferredSyncs::default(),
-            space,
-            memory: LogMemory::new(&config),
-            decompression: DecompressionPool::new(&config),
-            durability: config.durability,
-            metrics: Arc::clone(&self.metrics),
-            maintenance: Arc::clone(&self.maintenance),
-            leader_epoch,
-        });
+        let replication = replica.as_ref().map(|(hub, _)| Arc::clone(hub));
+        if replica.is_some() {
+            directory.reread()?;
+            // A leader's catalogue is written while it opens.
+            directory.begin()?;
+            self.maintenance.stopping().store(false, Ordering::Relaxed);
+        }
+        let clean = directory.was_stopped_cleanly();
+        let mut is_journal_obsolete = clean;
+        let (leader_epoch, catalogue) = match replica {
+            Some((hub, role)) => {
+                let epoch = if let CatalogueRole::Leader { epoch, .. } = role { epoch } else { 0 };
+                (epoch, Catalogue::open_replica(&files, &root, clean, hub, role).map_err(failed)?)
+            }
+            None => {
+                let catalogue = Catalogue::open(&files, &root, clean).map_err(failed)?;
+                // Kafka ignores a journal, so its entries say nothing about the segments of a directory that is adopted.
+                is_journal_obsolete |= catalogue.is_new();
+                self.adopt_kafkas_directory(&config, &catalogue)?;
+                (begin_leader_epoch(&catalogue, clean, &space).map_err(failed)?, catalogue)
+            }
+        };
+        let shared = self.partition_shared(&config, files, space, leader_epoch, replication);
         let topics = catalogue.topics().map_err(failed)?;
         leftovers::clear(shared.disk(), &root, &topics)?;
         let stored = |node_id| catalogue.broker_config(node_id).map_err(failed);
@@ -95,7 +120,7 @@ impl Storage {
             // What recovery found may be in the page cache only: nobody is shown what the next crash would take back.
             shared.disk().sync_all(&root).map_err(unreadable)?;
         }
-        let identity = (self.directory.cluster_id().to_owned(), self.directory.directory_id());
+        let identity = (directory.cluster_id().to_owned(), directory.directory_id());
         let mut state = BrokerState::new(config, settings, identity, catalogue, shared);
         state.group_configs.load(&state.catalogue, &state.config).map_err(failed)?;
         state.quotas.load(&state.catalogue).map_err(failed)?;
@@ -104,11 +129,63 @@ impl Storage {
         if !clean {
             write_first_checkpoints(&state)?;
         }
-        // From here on only a clean stop leaves the marker again.
-        self.directory.begin()?;
+        if state.partitions.replication.is_none() {
+            // From here on only a clean stop leaves the marker again.
+            directory.begin()?;
+        }
         state.authentication.open(security, &state.catalogue).map_err(failed)?;
-        prepare_volume(&state);
+        if let Err(error) = self.reserve.refill() {
+            tracing::warn!(%error, "cannot reserve space for a full disk");
+        }
+        self.limits_logged.call_once(|| log_limits(&state));
         Ok(state)
+    }
+
+    fn adopt_kafkas_directory(&self, config: &BrokerConfig, catalogue: &Catalogue) -> Result<(), StartError> {
+        let root = &config.data_directory;
+        if catalogue.is_new()
+            && let Some(adoption) = kafka_directory::find(&*self.disk, root, config.node_id, &config.topic_defaults())?
+        {
+            adoption.store(catalogue).map_err(|source| StartError::Catalogue { directory: root.clone(), source })?;
+        }
+        Ok(())
+    }
+
+    fn partition_shared(
+        &self,
+        config: &BrokerConfig,
+        files: Arc<OpenFiles>,
+        space: SpaceGuard,
+        leader_epoch: i32,
+        replication: Option<Arc<ReplicationHub>>,
+    ) -> Arc<PartitionShared> {
+        let scheduler = SyncScheduler::default();
+        Arc::new(PartitionShared {
+            replication,
+            journal: Journal::of(config, &files, &scheduler),
+            files,
+            scheduler,
+            dirty: config.unsynced_bytes_max.map(DirtyBytes::new).unwrap_or_default(),
+            deferred: DeferredSyncs::default(),
+            space,
+            memory: LogMemory::new(config),
+            decompression: DecompressionPool::new(config),
+            durability: config.durability,
+            metrics: Arc::clone(&self.metrics),
+            maintenance: Arc::clone(&self.maintenance),
+            leader_epoch,
+        })
+    }
+
+    /// Deletes the closed logs of these partitions, which then open empty. The checkpoints go last, so that after a crash
+    /// a log that was deleted in part is still found to be damaged.
+    pub(super) fn discard(&self, root: &Path, partitions: &[(Arc<str>, i32)]) -> io::Result<()> {
+        for (topic, index) in partitions {
+            tracing::warn!(%topic, partition = index, "discarding a damaged log, to copy it from the leader again");
+            self.disk.remove(&root.join(format!("{topic}-{index}")))?;
+        }
+        self.disk.sync_directory(root)?;
+        checkpoints::forget(&*self.disk, root, partitions)
     }
 
     pub(super) fn close(&self, state: &BrokerState) -> Result<(), StopError> {
@@ -142,7 +219,7 @@ impl Storage {
         state.catalogue.close()?;
         state.write_checkpoints().map_err(|error| StopError::Checkpoints(error.into()))?;
         if clean {
-            self.directory.mark_clean()?;
+            self.directory.lock().mark_clean()?;
         }
         Ok(())
     }
@@ -171,11 +248,9 @@ fn write_first_checkpoints(state: &BrokerState) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Fills the reserve, and logs the settings that depend on the volume.
-fn prepare_volume(state: &BrokerState) {
-    if let Some(Err(error)) = state.partitions.space.reserve().map(Reserve::refill) {
-        tracing::warn!(%error, "cannot reserve space for a full disk");
-    }
+/// Logs the limits that depend on the memory budget and the volume.
+fn log_limits(state: &BrokerState) {
+    state.limits.log(&state.settings.in_force());
     let defaults = state.topic_defaults();
     tracing::info!(
         volume_bytes = defaults.volume.bytes(),

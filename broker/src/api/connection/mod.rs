@@ -30,6 +30,8 @@ use streamed_produce::{Progress, StreamedProduce};
 
 /// How long answers in flight may take to be sent once the broker stops.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+/// The same at the end of a member's term, for which the whole replica set may be waiting.
+const TERM_DRAIN_TIMEOUT: Duration = Duration::from_millis(100);
 /// The memory of a request that waits for a blocking thread, or has one.
 const WAITING_BYTES: usize = 32 << 10;
 /// The largest request that is handled while other requests wait for memory.
@@ -418,7 +420,9 @@ impl Connection {
         for parked in self.parked.drain(..) {
             parked.expire();
         }
-        if tokio::time::timeout(DRAIN_TIMEOUT, self.queue.drain()).await.is_err() {
+        let has_term_ended = self.broker.cluster.as_ref().is_some_and(|cluster| cluster.term_end().is_cancelled());
+        let timeout = if has_term_ended { TERM_DRAIN_TIMEOUT } else { DRAIN_TIMEOUT };
+        if tokio::time::timeout(timeout, self.queue.drain()).await.is_err() {
             tracing::debug!(peer = %self.session.peer, "the client did not read its pending responses in time");
         }
     }

@@ -102,6 +102,10 @@ impl Disk for GuardedDisk {
     fn replace_small(&self, path: &Path, content: &[u8]) -> io::Result<()> {
         self.0.write(Claim::All, || self.0.disk().replace_small(path, content))
     }
+
+    fn replace_private(&self, path: &Path, content: &[u8]) -> io::Result<()> {
+        self.0.write(Claim::All, || self.0.disk().replace_private(path, content))
+    }
 }
 
 impl DiskFile for GuardedFile {

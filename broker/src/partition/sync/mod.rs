@@ -10,6 +10,7 @@ mod dirty;
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
@@ -39,6 +40,8 @@ struct Shared {
 #[derive(Default)]
 struct Queue {
     jobs: VecDeque<Arc<dyn SyncJob>>,
+    /// The start of each running job, oldest first.
+    running: Vec<Instant>,
     idle: usize,
     threads: Vec<JoinHandle<()>>,
     stopping: bool,
@@ -60,6 +63,11 @@ impl SyncScheduler {
         self.shared.wake.notify_one();
     }
 
+    /// The time for which the oldest running job has run.
+    pub(crate) fn longest_job(&self) -> Duration {
+        self.shared.queue.lock().running.first().map_or(Duration::ZERO, Instant::elapsed)
+    }
+
     /// Finishes what is queued and ends the threads. Blocks.
     pub(crate) fn stop(&self) {
         let threads = {
@@ -78,19 +86,26 @@ impl SyncScheduler {
 
 impl Shared {
     fn work(&self) {
-        while let Some(job) = self.next() {
+        let mut finished = None;
+        while let Some((job, began)) = self.next(finished) {
+            finished = Some(began);
             if Arc::clone(&job).run() {
                 self.queue.lock().jobs.push_back(job);
             }
         }
     }
 
-    /// Waits for a job; `None` once everything is done and the threads shall end.
-    fn next(&self) -> Option<Arc<dyn SyncJob>> {
+    /// Ends the job that began at `finished`, and waits for another; `None` once the threads shall end.
+    fn next(&self, finished: Option<Instant>) -> Option<(Arc<dyn SyncJob>, Instant)> {
         let mut queue = self.queue.lock();
+        if let Some(index) = queue.running.iter().position(|began| Some(*began) == finished) {
+            queue.running.remove(index);
+        }
         loop {
             if let Some(job) = queue.jobs.pop_front() {
-                return Some(job);
+                let began = Instant::now();
+                queue.running.push(began);
+                return Some((job, began));
             }
             if queue.stopping {
                 return None;

@@ -18,7 +18,7 @@ const APPLIED_PREFIX: &str = "scram-bootstrap/";
 const FILE_BYTES_MAX: usize = 256 << 10;
 
 /// Passwords by user name.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Users(BTreeMap<String, String>);
 
 impl Users {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::BrokerObserver;
+use crate::state::BrokerState;
 
 /// The effect of ACLs and quotas since the broker started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,9 +21,19 @@ impl BrokerObserver {
     /// The counts of denials and of throttling; `None` once the broker has stopped.
     #[must_use]
     pub fn enforcement(&self) -> Option<EnforcementSnapshot> {
-        let state = self.state.upgrade()?;
-        let denials = state.authorizer.as_ref().map_or(0, |authorizer| authorizer.denials());
+        let (state, earlier) = self.observed.counted()?;
+        Some(EnforcementSnapshot::of(&state, earlier.enforcement))
+    }
+}
+
+impl EnforcementSnapshot {
+    pub(super) fn of(state: &BrokerState, earlier: Option<Self>) -> Self {
+        let earlier = earlier.unwrap_or(Self { denials: 0, throttled_requests: 0, throttle_time: Duration::ZERO });
         let (throttled_requests, throttle_time) = state.quotas.throttled();
-        Some(EnforcementSnapshot { denials, throttled_requests, throttle_time })
+        Self {
+            denials: earlier.denials + state.authorizer.as_ref().map_or(0, |authorizer| authorizer.denials()),
+            throttled_requests: earlier.throttled_requests + throttled_requests,
+            throttle_time: earlier.throttle_time + throttle_time,
+        }
     }
 }

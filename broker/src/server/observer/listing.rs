@@ -9,8 +9,9 @@ impl BrokerObserver {
     /// A snapshot of one topic; `None` if it does not exist or the broker has stopped.
     #[must_use]
     pub fn topic(&self, name: &str) -> Option<TopicSnapshot> {
-        let topic = self.state.upgrade()?.topics.by_name(name).filter(|_| self.visibility.shows_topic(name))?;
-        Some(topic_snapshot(&topic))
+        let (state, earlier) = self.observed.counted()?;
+        let topic = state.topics.by_name(name).filter(|_| self.visibility.shows_topic(name))?;
+        Some(topic_snapshot(&topic, &earlier))
     }
 
     /// Visits the topics that `is_wanted` accepts in the order of their names, without the first `skip`, until `visit`
@@ -21,9 +22,10 @@ impl BrokerObserver {
         skip: usize,
         visit: &mut dyn FnMut(TopicSnapshot) -> ControlFlow<()>,
     ) -> Option<usize> {
-        let mut topics = self.state.upgrade()?.topics.snapshot().sorted();
+        let (state, earlier) = self.observed.counted()?;
+        let mut topics = state.topics.snapshot().sorted();
         topics.retain(|topic| is_wanted(&topic.name) && self.visibility.shows_topic(&topic.name));
-        let _ = topics.iter().skip(skip).try_for_each(|topic| visit(topic_snapshot(topic)));
+        let _ = topics.iter().skip(skip).try_for_each(|topic| visit(topic_snapshot(topic, &earlier)));
         Some(topics.len())
     }
 
@@ -49,7 +51,7 @@ impl BrokerObserver {
         topics_of_group: usize,
         visit: &mut dyn FnMut(GroupSnapshot, &str, &'static str) -> ControlFlow<()>,
     ) -> Option<usize> {
-        let state = self.state.upgrade()?;
+        let state = self.observed.state.upgrade()?;
         let (mut groups, topics) = (sorted_groups(&state), state.topics.snapshot());
         groups.retain(|(_, group)| is_wanted(&group.group_id) && self.visibility.shows_group(&group.group_id));
         let _ = groups.iter().skip(skip).try_for_each(|(shard, group)| {

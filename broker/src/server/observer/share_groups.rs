@@ -30,16 +30,24 @@ impl BrokerObserver {
     /// The counters of share groups; `None` once the broker has stopped.
     #[must_use]
     pub fn share_groups(&self) -> Option<ShareSnapshot> {
-        let state = self.state.upgrade()?;
-        let (counters, read) = (state.shares.counters(), |counter: &AtomicU64| counter.load(Ordering::Relaxed));
-        Some(ShareSnapshot {
-            deliveries: read(&counters.acquired),
-            accepted: read(&counters.accepted),
-            released: read(&counters.released),
-            rejected: read(&counters.rejected),
-            expired: read(&counters.expired),
-            dead_letters: read(&counters.dead_letters),
-        })
+        let (state, earlier) = self.observed.counted()?;
+        Some(ShareSnapshot::of(&state, earlier.shares))
+    }
+}
+
+impl ShareSnapshot {
+    pub(super) fn of(state: &BrokerState, earlier: Option<Self>) -> Self {
+        let counters = state.shares.counters();
+        let read =
+            |counter: &AtomicU64, total: fn(Self) -> u64| earlier.map_or(0, total) + counter.load(Ordering::Relaxed);
+        Self {
+            deliveries: read(&counters.acquired, |it| it.deliveries),
+            accepted: read(&counters.accepted, |it| it.accepted),
+            released: read(&counters.released, |it| it.released),
+            rejected: read(&counters.rejected, |it| it.rejected),
+            expired: read(&counters.expired, |it| it.expired),
+            dead_letters: read(&counters.dead_letters, |it| it.dead_letters),
+        }
     }
 }
 

@@ -41,7 +41,8 @@ impl BrokerObserver {
     #[must_use]
     pub fn for_user(&self, name: &str, host: IpAddr) -> Self {
         let principal = Principal::User(name.into());
-        let access = self.state.upgrade().map(|state| Access::new(state.authorizer.as_ref(), &principal, host));
+        let access =
+            self.observed.state.upgrade().map(|state| Access::new(state.authorizer.as_ref(), &principal, host));
         Self { visibility: Visibility(access), ..self.clone() }
     }
 

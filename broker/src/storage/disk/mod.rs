@@ -129,6 +129,14 @@ pub trait Disk: Send + Sync + 'static {
         self.rename(&aside, path)?;
         path.parent().map_or(Ok(()), |directory| self.sync_directory(directory))
     }
+
+    /// As [`Disk::replace_small`], but the new file is accessible to its owner only.
+    ///
+    /// # Errors
+    /// The operating system's error.
+    fn replace_private(&self, path: &Path, content: &[u8]) -> io::Result<()> {
+        self.replace_small(path, content)
+    }
 }
 
 /// An open file.

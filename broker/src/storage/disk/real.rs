@@ -134,6 +134,16 @@ impl Disk for RealDisk {
         }
         Ok(Some(content))
     }
+
+    fn replace_private(&self, path: &Path, content: &[u8]) -> io::Result<()> {
+        let aside = path.with_added_extension("tmp");
+        self.remove(&aside)?;
+        let file = OpenOptions::new().write(true).create_new(true).mode(OWNER_ONLY & 0o666).open(&aside)?;
+        file.write_all_at(content, 0)?;
+        file.sync_data()?;
+        self.rename(&aside, path)?;
+        path.parent().map_or(Ok(()), |directory| self.sync_directory(directory))
+    }
 }
 
 const OWNER_ONLY: u32 = 0o700;

@@ -1,0 +1,413 @@
+//! The task that feeds the state machine with events, and carries out its actions.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use pillion_trace_context::causes;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::JoinSet;
+use tokio::time::{Instant, MissedTickBehavior};
+use tokio_util::sync::CancellationToken;
+
+use super::exchanges::Exchanges;
+use super::handle::{Input, Shared};
+use super::term::Term;
+use super::terms::{Change, Terms};
+use super::{report, saved};
+use crate::config::BrokerConfig;
+use crate::membership::{
+    Action, Arbiter, ArbiterError, ArbiterFuture, Command, CommandError, Event, Machine, Role, Saved,
+};
+use crate::replication::PeerId;
+use crate::server::error::StopError;
+use crate::server::listeners::Listeners;
+use crate::server::storage::Storage;
+use crate::state::cluster::PendingCommand;
+
+const TICKS_PER_TIMEOUT: u32 = 30;
+/// The session timeouts after which a change of term is taken to be stuck.
+const CHANGE_TIMEOUTS: u32 = 10;
+/// The session timeouts between attempts to recover failed logs.
+const REOPEN_TIMEOUTS: u32 = 3;
+/// The interval of progress reports, and of checks for a new certificate.
+const REPORT_INTERVAL: Duration = Duration::from_secs(5);
+/// How long new clients wait in the listeners' backlog for a term, before they are sent to the other members.
+const BACKLOG_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(super) struct Driver {
+    machine: Machine,
+    started_at: Instant,
+    session_timeout: Duration,
+    own: PeerId,
+    arbiter: Arc<dyn Arbiter>,
+    shared: Arc<Shared>,
+    storage: Arc<Storage>,
+    listeners: Listeners,
+    /// `None` while the one task in `changing` has them.
+    terms: Option<Box<Terms>>,
+    changing: JoinSet<Box<Terms>>,
+    change_began_at: Instant,
+    /// The actions for the terms that wait for the change in progress.
+    pending: VecDeque<Action>,
+    /// Calls of the arbiter and writes of the saved row. An error halts the member.
+    background: JoinSet<Result<Option<Event>, String>>,
+    exchanges: Exchanges,
+    storing_since: Option<Instant>,
+    answers: HashMap<u64, oneshot::Sender<Result<(), CommandError>>>,
+    next_command: u64,
+    /// The floor and `unclean.leader.election.enable`, as the machine has them.
+    dynamic_settings: (usize, bool),
+    /// Whether this member has tried to hand over since its disk became nearly full.
+    has_yielded_for_space: bool,
+    has_ended: bool,
+}
+
+impl Driver {
+    pub(super) fn new(
+        machine: Machine,
+        arbiter: Arc<dyn Arbiter>,
+        terms: Terms,
+        own: PeerId,
+        config: &BrokerConfig,
+    ) -> Self {
+        let session_timeout = config.cluster.session_timeout;
+        Self {
+            machine,
+            started_at: Instant::now(),
+            session_timeout,
+            own,
+            arbiter,
+            shared: Arc::clone(&terms.shared),
+            storage: Arc::clone(&terms.storage),
+            listeners: terms.listeners.clone(),
+            terms: Some(Box::new(terms)),
+            changing: JoinSet::new(),
+            change_began_at: Instant::now(),
+            pending: VecDeque::new(),
+            background: JoinSet::new(),
+            exchanges: Exchanges::new(session_timeout),
+            storing_since: None,
+            answers: HashMap::new(),
+            next_command: 0,
+            dynamic_settings: (config.floor(), config.elects_uncleanly()),
+            has_yielded_for_space: false,
+            has_ended: false,
+        }
+    }
+
+    /// Runs until the machine stops or halts, and then closes the logs.
+    pub(super) async fn run(
+        mut self,
+        mut inputs: mpsc::Receiver<Input>,
+        mut commands: mpsc::Receiver<PendingCommand>,
+        mut peer_listener: JoinSet<()>,
+        shutdown: CancellationToken,
+    ) -> Result<(), StopError> {
+        let (mut ticks, mut reports) = (interval(self.session_timeout / TICKS_PER_TIMEOUT), interval(REPORT_INTERVAL));
+        let mut is_leaving = false;
+        self.tick();
+        while !self.has_ended {
+            self.advance();
+            let (machine, is_mute) = (&self.machine, self.is_mute());
+            self.exchanges.begin(|| machine.status().filter(|_| !is_mute));
+            tokio::select! {
+                _ = ticks.tick() => self.tick(),
+                _ = reports.tick() => self.report(),
+                () = shutdown.cancelled(), if !is_leaving => {
+                    is_leaving = true;
+                    self.handle(Event::Shutdown);
+                }
+                Some(input) = inputs.recv() => self.receive(input),
+                Some((command, reply)) = commands.recv() => self.command(command, Some(reply)),
+                event = self.exchanges.next() => event.into_iter().for_each(|event| self.handle(event)),
+                Some(Ok(done)) = self.background.join_next() => self.complete(done),
+                Some(changed) = self.changing.join_next() => self.changed(changed.map_err(|_| StopError::RuntimeEnded)?),
+                resignation = term_changed(&mut self.terms) => match resignation {
+                    Some(event) => self.resign(event),
+                    None => self.measure(),
+                },
+            }
+        }
+        // The peers take a refused connection for the end of this member.
+        peer_listener.shutdown().await;
+        drop((inputs, commands, self.answers, self.exchanges, self.background));
+        match self.terms.or(self.changing.join_next().await.and_then(Result::ok)) {
+            Some(mut terms) => terms.close().await,
+            None => Err(StopError::RuntimeEnded),
+        }
+    }
+
+    fn handle(&mut self, event: Event) {
+        if self.has_ended {
+            return;
+        }
+        let actions = self.machine.handle(event, self.started_at.elapsed().as_millis() as u64);
+        let view = self.machine.view();
+        if view != **self.shared.view.borrow() {
+            self.shared.local.lock().has_seen_leader |= view.leader.is_some();
+            let view = Arc::new(view);
+            report::changes(&self.shared.view.send_replace(Arc::clone(&view)), &view);
+        }
+        actions.into_iter().for_each(|action| self.carry_out(action));
+    }
+
+    fn carry_out(&mut self, action: Action) {
+        let (arbiter, timeout) = (Arc::clone(&self.arbiter), self.session_timeout);
+        match action {
+            Action::Read => {
+                self.background.spawn(async move { Ok(Some(Event::Read(within(timeout, arbiter.read()).await))) });
+            }
+            Action::Swap { expected_version, row } => {
+                let swap = async move { within(timeout, arbiter.swap(expected_version, row)).await };
+                self.background.spawn(async { Ok(Some(Event::Swapped(swap.await))) });
+            }
+            Action::Store(saved) => {
+                self.storing_since = Some(Instant::now());
+                self.background.spawn(store(
+                    Arc::clone(&self.shared),
+                    Arc::clone(&self.storage),
+                    saved.into(),
+                    self.own,
+                ));
+            }
+            Action::Send { node_id, address } => self.exchanges.request(&self.shared, node_id, address),
+            Action::Answer { id, result } => drop(self.answers.remove(&id).map(|reply| reply.send(result))),
+            Action::Stop => self.has_ended = true,
+            Action::Halt(refusal) => self.halt(refusal.to_string()),
+            // Each of these replaces earlier actions, which bounds the queue while a disk is stuck.
+            Action::Lead { .. } | Action::Follow { .. } | Action::Idle => {
+                self.pending.retain(|earlier| *earlier == Action::Rebuild);
+                self.pending.push_back(action);
+            }
+            Action::Rebuild => {
+                self.shared.local.lock().failure = None;
+                self.pending = [action].into();
+            }
+            Action::Await { .. } => match self.pending.iter_mut().find(|it| matches!(it, Action::Await { .. })) {
+                Some(earlier) => *earlier = action,
+                None => self.pending.push_back(action),
+            },
+            Action::Settled | Action::Serve | Action::Drain => self.pending.push_back(action),
+        }
+    }
+
+    /// Carries out the pending actions, up to the first that has to wait.
+    fn advance(&mut self) {
+        while let Some(terms) = &mut self.terms
+            && let Some(action) = self.pending.pop_front()
+        {
+            match action {
+                Action::Lead { .. } | Action::Follow { .. } | Action::Idle => self.begin_change(Change::Role(action)),
+                Action::Rebuild => self.begin_change(Change::Rebuild),
+                action => {
+                    terms.current.iter_mut().for_each(|term| term.apply(action.clone()));
+                    self.measure();
+                }
+            }
+        }
+    }
+
+    fn begin_change(&mut self, change: Change) {
+        if let Some(terms) = self.terms.take() {
+            self.change_began_at = Instant::now();
+            self.changing.spawn(terms.change(change));
+        }
+    }
+
+    fn changed(&mut self, mut terms: Box<Terms>) {
+        tracing::debug!(elapsed = ?self.change_began_at.elapsed(), "changed the term");
+        let failed_epoch = terms.failed_epoch.take();
+        self.terms = Some(terms);
+        self.check_health();
+        failed_epoch.into_iter().for_each(|epoch| self.resign(Event::Resigned { epoch }));
+    }
+
+    fn resign(&mut self, event: Event) {
+        self.terms.iter_mut().for_each(|terms| terms.delay_leading(self.session_timeout / 3));
+        self.check_health();
+        self.handle(event);
+    }
+
+    /// The current term, if all actions have been carried out.
+    fn term(&self) -> Option<&Term> {
+        self.terms.as_ref()?.current.as_ref().filter(|_| self.pending.is_empty())
+    }
+
+    /// Reports a leader's followers to the machine.
+    fn measure(&mut self) {
+        let in_sync = self.shared.view.borrow().live_in_sync().collect();
+        if let Some(progress) = self.term().and_then(|term| term.progress(&in_sync)) {
+            self.handle(progress);
+        }
+    }
+
+    fn tick(&mut self) {
+        self.check_health();
+        self.check_settings();
+        self.handle(Event::Tick);
+        self.measure();
+        self.check_space();
+        self.shared.local.lock().copy = self.term().and_then(Term::copy_progress);
+        let has_term = self.terms.as_ref().is_some_and(|terms| terms.current.is_some());
+        if !has_term && self.change_began_at.elapsed() >= BACKLOG_TIMEOUT {
+            self.listeners.close_waiting_connections();
+        }
+        let is_reopen_due = |terms: &Terms| terms.is_reopen_due(REOPEN_TIMEOUTS * self.session_timeout);
+        // The machine knows of the failure, so it has stopped the fetcher and starts one again after a recovery.
+        if self.pending.is_empty()
+            && self.shared.local.lock().failure.is_some()
+            && self.terms.as_deref().is_some_and(is_reopen_due)
+        {
+            self.begin_change(Change::Reopen);
+        }
+    }
+
+    /// Tells the machine when the logs have failed or recovered.
+    fn check_health(&mut self) {
+        let current = self.terms.as_ref().and_then(|terms| terms.current.as_ref());
+        if let Some(reason) = current.and_then(Term::divergence).cloned() {
+            return self.halt(reason);
+        }
+        let failure = match &self.terms {
+            _ if self.pending.contains(&Action::Rebuild) => return,
+            Some(terms) => terms.failure(),
+            None if self.change_began_at.elapsed() < CHANGE_TIMEOUTS * self.session_timeout => return,
+            None => Some("the logs do not close or open".to_owned()),
+        };
+        let earlier = std::mem::replace(&mut self.shared.local.lock().failure, failure.clone());
+        match (earlier, failure) {
+            (None, Some(reason)) => {
+                tracing::error!(
+                    reason,
+                    "this member's logs have failed, so it hands over and leaves the in-sync replicas"
+                );
+                self.handle(Event::LogFailed);
+            }
+            (Some(_), None) => {
+                tracing::info!("this member's logs work again");
+                self.handle(Event::LogRecovered);
+            }
+            _ => {}
+        }
+    }
+
+    fn check_settings(&mut self) {
+        let Some(settings) = self.term().map(|term| term.state().settings.in_force()) else { return };
+        let (floor, elects_uncleanly) = (settings.config().floor(), settings.config().elects_uncleanly());
+        if std::mem::replace(&mut self.dynamic_settings, (floor, elects_uncleanly)) != (floor, elects_uncleanly) {
+            self.handle(Event::Reconfigured { floor, elects_uncleanly });
+        }
+    }
+
+    /// Hands over once when the leader's disk is nearly full. This is no failure: if every member's disk is, one must
+    /// still lead, so that records can be deleted.
+    fn check_space(&mut self) {
+        let Some(partitions) = self.term().map(|term| &term.state().partitions) else { return };
+        if !partitions.space.was_low() {
+            self.has_yielded_for_space = false;
+        } else if !self.has_yielded_for_space && self.shared.view.borrow().role == Role::Leader {
+            self.command(Command::Switchover { to: None }, None);
+            self.has_yielded_for_space = self.shared.view.borrow().role == Role::Draining;
+        }
+    }
+
+    fn report(&mut self) {
+        let copy = self.shared.local.lock().copy;
+        copy.into_iter().for_each(|copy| report::rebuild(&self.machine.view(), copy));
+        let shared = Arc::clone(&self.shared);
+        self.background.spawn(async move {
+            shared.reload_certificate().await;
+            Ok(None)
+        });
+    }
+
+    fn receive(&mut self, input: Input) {
+        match input {
+            Input::Status(status, reply) => {
+                self.handle(Event::Status { status, dialed: None });
+                if let Some(own) = self.machine.status().filter(|_| !self.is_mute()) {
+                    let _ = reply.send(own);
+                }
+            }
+            Input::Refused(address) => self.handle(Event::Refused { address }),
+        }
+    }
+
+    /// A member that cannot store a row falls silent. Otherwise its peers would wait for it for ever.
+    fn is_mute(&self) -> bool {
+        self.storing_since.is_some_and(|since| since.elapsed() >= self.session_timeout)
+    }
+
+    fn command(&mut self, command: Command, reply: Option<oneshot::Sender<Result<(), CommandError>>>) {
+        self.next_command += 1;
+        self.answers.extend(reply.map(|reply| (self.next_command, reply)));
+        self.handle(Event::Command { id: self.next_command, command });
+    }
+
+    fn complete(&mut self, done: Result<Option<Event>, String>) {
+        match done {
+            Ok(Some(event)) => {
+                self.storing_since.take_if(|_| event == Event::Stored);
+                self.handle(event);
+            }
+            Ok(None) => {}
+            Err(reason) => self.halt(reason),
+        }
+    }
+
+    fn halt(&mut self, reason: String) {
+        self.shared.halt.send_replace(Some(reason));
+        self.has_ended = true;
+    }
+}
+
+fn interval(period: Duration) -> tokio::time::Interval {
+    let mut interval = tokio::time::interval_at(Instant::now() + period, period);
+    interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    interval
+}
+
+async fn term_changed(terms: &mut Option<Box<Terms>>) -> Option<Event> {
+    match terms.as_mut().and_then(|terms| terms.current.as_mut()) {
+        Some(term) => term.changed().await,
+        None => std::future::pending().await,
+    }
+}
+
+async fn within<T>(timeout: Duration, call: ArbiterFuture<'_, T>) -> Result<T, ArbiterError> {
+    let timed_out = |_| Err(ArbiterError::new("it did not respond within cluster.session.timeout.ms"));
+    tokio::time::timeout(timeout, call).await.unwrap_or_else(timed_out)
+}
+
+/// Stores a row, and retries while the disk fails. Before the first row, the directory joins the set.
+async fn store(
+    shared: Arc<Shared>,
+    storage: Arc<Storage>,
+    saved: Arc<Saved>,
+    own: PeerId,
+) -> Result<Option<Event>, String> {
+    let (config, is_first) = (shared.config(), shared.credentials.lock().is_none());
+    let mut has_warned = false;
+    loop {
+        let (storage, for_write, root) = (Arc::clone(&storage), Arc::clone(&saved), config.data_directory.clone());
+        let write = move || {
+            let row = &for_write.row;
+            if is_first {
+                let is_founder = row.member(row.leader).is_some_and(|leader| leader.directory_id == own.directory_id);
+                storage.directory.lock().join(&row.cluster_id, is_founder).map_err(|error| causes::text(&error))?;
+            }
+            Ok::<_, String>(saved::store(&*storage.disk, &root, &for_write))
+        };
+        match tokio::task::spawn_blocking(write).await.map_err(|error| error.to_string())?? {
+            Ok(()) => break,
+            Err(error) if !std::mem::replace(&mut has_warned, true) => {
+                tracing::error!(%error, "cannot store the replica set's row, so this member takes no part. Check the disk");
+            }
+            Err(_) => {}
+        }
+        tokio::time::sleep(config.cluster.session_timeout / 3).await;
+    }
+    shared.set_credentials(&saved, own);
+    Ok(Some(Event::Stored))
+}

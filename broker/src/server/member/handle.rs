@@ -1,0 +1,279 @@
+//! The public handle of a member, and the state that it shares with the driver and the peer listener.
+
+use std::any::Any;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use thiserror::Error;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::status::ReplicaSetStatus;
+use crate::config::{BrokerConfig, ConfigError, SettingsInForce};
+use crate::membership::{Command, CommandError, Role, Saved, Status, View};
+use crate::replication::{CopyProgress, Credentials, Endpoint, Leader, PeerClient, PeerId};
+use crate::security::authentication::PeerTls;
+use crate::server::error::{StartError, StopError};
+use crate::server::observer::{BrokerObserver, Membership, Observed, Unready};
+use crate::state::cluster::PendingCommand;
+
+/// The reason that a member did not start, or has halted.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum MemberError {
+    /// A setting is not possible in a replica set.
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+    /// The broker did not start.
+    #[error(transparent)]
+    Start(#[from] StartError),
+    /// A single node's data could not be synced before it becomes a member's.
+    #[error("cannot prepare the data directory for a replica set")]
+    Recovery(#[source] StopError),
+    /// The set refuses this node, or the node refuses to lose committed records. The text gives the cause and the fix.
+    #[error("{0}")]
+    Halted(String),
+}
+
+/// A change of a replica set that an operator requests.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum ReplicaSetCommand {
+    /// Hands the leadership over, and succeeds once the successor serves.
+    Switchover {
+        /// The successor; `None` for the preferred leader or any in-sync follower.
+        to: Option<i32>,
+    },
+    /// Allows a node to join although the set has `cluster.size` members or has removed it.
+    Add {
+        /// Its `node.id`.
+        node_id: i32,
+    },
+    /// Removes a follower, which then halts.
+    Remove {
+        /// Its `node.id`.
+        node_id: i32,
+    },
+    /// Writes the newest row of the reachable members to the arbiter, without waiting for the others.
+    Repair,
+    /// Makes a member the leader, and loses the records that it lacks.
+    ElectUnclean {
+        /// Its `node.id`.
+        node_id: i32,
+    },
+}
+
+impl From<ReplicaSetCommand> for Command {
+    fn from(command: ReplicaSetCommand) -> Self {
+        match command {
+            ReplicaSetCommand::Switchover { to } => Self::Switchover { to },
+            ReplicaSetCommand::Add { node_id } => Self::Add { node_id },
+            ReplicaSetCommand::Remove { node_id } => Self::Remove { node_id },
+            ReplicaSetCommand::Repair => Self::Repair,
+            ReplicaSetCommand::ElectUnclean { .. } => Self::ElectUnclean,
+        }
+    }
+}
+
+/// The reason that a command or a request for the status failed. The message gives the cause and the fix.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[error("{0}")]
+pub struct ReplicaSetError(String);
+
+impl ReplicaSetError {
+    pub(super) fn new(message: impl ToString) -> Self {
+        Self(message.to_string())
+    }
+}
+
+/// A member's view of its replica set. It is cheap to clone, and does not keep the broker running.
+#[derive(Clone)]
+pub struct ReplicaSet(Arc<Shared>);
+
+impl BrokerObserver {
+    /// The broker's replica set, if it is a member of one. While a member changes its role, which takes a moment, the
+    /// other methods return what they do for a stopped broker, except for [`BrokerObserver::unready`].
+    #[must_use]
+    pub fn replica_set(&self) -> Option<ReplicaSet> {
+        (self.membership.clone()? as Arc<dyn Any + Send + Sync>).downcast().ok().map(ReplicaSet)
+    }
+}
+
+impl ReplicaSet {
+    /// The set as this member sees it now.
+    #[must_use]
+    pub fn status(&self) -> ReplicaSetStatus {
+        self.0.status()
+    }
+
+    /// The bound address of `cluster.listener`.
+    #[must_use]
+    pub fn peer_address(&self) -> SocketAddr {
+        self.0.peer_address
+    }
+
+    /// The epoch in which this member accepts writes as the leader; `None` whenever it does not.
+    #[must_use]
+    pub fn leadership(&self) -> watch::Receiver<Option<i32>> {
+        self.0.leadership.subscribe()
+    }
+
+    /// Completes if the member halts. It then serves nothing, and [`crate::RunningBroker::shutdown`] should follow.
+    pub async fn halted(&self) -> MemberError {
+        let mut halt = self.0.halt.subscribe();
+        let reason = halt.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone());
+        MemberError::Halted(reason.unwrap_or_default())
+    }
+
+    /// Runs a command on this member. [`crate::ReplicaSetAdmin`] finds the member that must run it.
+    ///
+    /// # Errors
+    /// [`ReplicaSetError`], for example if only the leader can run the command.
+    pub async fn execute(&self, command: ReplicaSetCommand) -> Result<(), ReplicaSetError> {
+        match command {
+            ReplicaSetCommand::ElectUnclean { node_id } if node_id != self.0.view.borrow().node_id => {
+                Err(ReplicaSetError::new(format!("only node {node_id} can elect itself. Run the command there")))
+            }
+            _ => self.0.command(command.into()).await.map_err(ReplicaSetError::new),
+        }
+    }
+}
+
+impl Membership for Shared {
+    /// While a member is unready, no other one should be restarted. An election does not make the others unready, so
+    /// that clients can always find the next leader through them.
+    fn unready(&self) -> Option<Unready> {
+        let (local, view) = (self.local.lock().clone(), Arc::clone(&self.view.borrow()));
+        if self.inputs.is_closed() {
+            Some(Unready::Stopped)
+        } else if view.role == Role::Joining || !local.has_seen_leader {
+            Some(Unready::Loading("replica set's state, and waits for a leader"))
+        } else if local.failure.is_some() || !view.live_in_sync().any(|node_id| node_id == view.node_id) {
+            Some(Unready::Loading("copy of the leader's logs, and is not in sync"))
+        } else {
+            None
+        }
+    }
+}
+
+/// A message for the driver.
+pub(super) enum Input {
+    /// A peer's status, and the channel for this member's.
+    Status(Box<Status>, oneshot::Sender<Status>),
+    /// The fetcher's connection to this address was refused.
+    Refused(String),
+}
+
+/// The member's own condition, as the driver last found it.
+#[derive(Clone, Default)]
+pub(super) struct Local {
+    pub(super) copy: Option<CopyProgress>,
+    pub(super) failure: Option<String>,
+    pub(super) has_seen_leader: bool,
+}
+
+/// The parts of the current term that others reach. A term removes them when it ends.
+#[derive(Clone, Default)]
+pub(super) struct Links {
+    /// The term's tasks, which forwarded requests join.
+    pub(super) tasks: Option<TaskTracker>,
+    pub(super) fetch_service: Option<Arc<Leader>>,
+    /// The leader that requests are forwarded to, until the token is cancelled.
+    pub(super) leader: Option<(Arc<PeerClient>, CancellationToken)>,
+}
+
+pub(super) struct Shared {
+    /// The configuration without the catalogue's dynamic settings.
+    pub(super) settings: Mutex<SettingsInForce>,
+    peer_address: SocketAddr,
+    pub(super) tls: Option<PeerTls>,
+    pub(super) credentials: Mutex<Option<Credentials>>,
+    pub(super) inputs: mpsc::Sender<Input>,
+    pub(super) commands: mpsc::Sender<PendingCommand>,
+    pub(super) view: watch::Sender<Arc<View>>,
+    pub(super) leadership: watch::Sender<Option<i32>>,
+    pub(super) halt: watch::Sender<Option<String>>,
+    pub(super) local: Mutex<Local>,
+    pub(super) links: Mutex<Links>,
+    pub(super) observed: Observed,
+}
+
+impl Shared {
+    pub(super) fn new(
+        config: BrokerConfig,
+        peer_address: SocketAddr,
+        tls: Option<PeerTls>,
+        inputs: mpsc::Sender<Input>,
+        commands: mpsc::Sender<PendingCommand>,
+    ) -> Self {
+        let view = watch::Sender::new(Arc::new(View { node_id: config.node_id, ..View::default() }));
+        let settings = Mutex::new(SettingsInForce::new(config, [], []));
+        let (credentials, leadership, halt, local, links, observed) = Default::default();
+        Self {
+            settings,
+            peer_address,
+            tls,
+            credentials,
+            inputs,
+            commands,
+            view,
+            leadership,
+            halt,
+            local,
+            links,
+            observed,
+        }
+    }
+
+    pub(super) fn config(&self) -> BrokerConfig {
+        self.settings.lock().config().clone()
+    }
+
+    pub(super) fn set_credentials(&self, saved: &Saved, own: PeerId) {
+        *self.credentials.lock() = Some(Credentials::new(&saved.row.cluster_id, saved.secret.as_bytes(), Some(own)));
+    }
+
+    /// Returns `None` until a row is stored.
+    pub(super) fn endpoint(&self, node_id: i32, address: String) -> Option<Endpoint> {
+        let tls = self.tls.as_ref().map(|tls| Arc::clone(&tls.client));
+        Some(Endpoint { node_id, address, credentials: self.credentials.lock().clone()?, tls })
+    }
+
+    pub(super) async fn command(&self, command: Command) -> Result<(), CommandError> {
+        let (reply, outcome) = oneshot::channel();
+        self.commands.try_send((command, reply)).map_err(|_| CommandError::Busy)?;
+        outcome.await.unwrap_or(Err(CommandError::TimedOut))
+    }
+
+    pub(super) fn status(&self) -> ReplicaSetStatus {
+        let (view, local) = (Arc::clone(&self.view.borrow()), self.local.lock().clone());
+        let fetch_service = self.links.lock().fetch_service.clone();
+        let lag_records = |node_id| match &fetch_service {
+            Some(_) if node_id == view.node_id => Some(0),
+            Some(service) => service.lag_records(node_id),
+            None => local.copy.filter(|_| node_id == view.node_id).map(|copy| copy.lag_records),
+        };
+        let name = self.settings.lock().config().cluster.name.clone();
+        let status = ReplicaSetStatus::of(name, &view, lag_records);
+        ReplicaSetStatus {
+            copied_bytes: local.copy.map_or(0, |copy| copy.copied_bytes),
+            log_failure: local.failure,
+            ..status
+        }
+    }
+
+    /// Reads the peer listener's key store again, if it has changed.
+    pub(super) async fn reload_certificate(self: &Arc<Self>) {
+        if self.tls.is_none() {
+            return;
+        }
+        let shared = Arc::clone(self);
+        match tokio::task::spawn_blocking(move || shared.tls.as_ref().map(|tls| tls.server.reload_if_changed())).await {
+            Ok(Some(Ok(true))) => tracing::info!("reloaded the cluster listener's TLS certificate"),
+            Ok(Some(Err(error))) => tracing::warn!("{error}. The cluster listener keeps its previous certificate"),
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! The log lines with which a member reports to operators.
+
+use crate::api::network::listener::Listener;
+use crate::membership::{ArbiterState, Role, View};
+use crate::replication::CopyProgress;
+
+pub(super) fn peer_listener(listener: &Listener, uses_tls: bool) {
+    let address = listener.bound;
+    tracing::info!(%address, advertised = listener.advertised_host, uses_tls, "listening for the replica set's members");
+    if !uses_tls && !address.ip().to_canonical().is_loopback() {
+        tracing::warn!(
+            %address,
+            "members copy records, ACLs and SCRAM credentials without encryption. Unless the network is private, set \
+             cluster.security.protocol=SSL"
+        );
+    }
+}
+
+/// Logs the differences between two views.
+pub(super) fn changes(before: &View, view: &View) {
+    let (epoch, leader) = (view.epoch, view.leader);
+    if view.arbiter != before.arbiter {
+        match (&before.arbiter, &view.arbiter) {
+            (ArbiterState::Unread, ArbiterState::Current)
+            | (ArbiterState::Unreachable(_), ArbiterState::Unreachable(_)) => {}
+            (_, ArbiterState::Current | ArbiterState::Unread) => tracing::info!("{}", view.arbiter),
+            (_, problem) => {
+                tracing::warn!("this member can neither be elected nor change the in-sync replicas: {problem}")
+            }
+        }
+    }
+    if (view.role, leader) != (before.role, before.leader) {
+        match (view.role, leader) {
+            (Role::Joining, _) => tracing::info!(leader, "waiting for the leader to admit this node"),
+            (Role::Follower, Some(leader)) => tracing::info!(leader, epoch, "following the leader"),
+            (Role::Follower, None) => tracing::info!(epoch, "waiting for a leader"),
+            (Role::Elected, _) => tracing::info!(epoch, "elected as the leader, and waiting for the in-sync followers"),
+            (Role::Leader, _) => tracing::info!(epoch, "serving as the leader"),
+            (Role::Draining, _) => tracing::info!(epoch, "handing the leadership over"),
+        }
+    }
+    let members = |view: &View| Vec::from_iter(view.members.iter().map(|member| member.node_id));
+    if (&view.in_sync, &view.silent, view.floor, members(view))
+        != (&before.in_sync, &before.silent, before.floor, members(before))
+    {
+        tracing::info!(
+            members = ?members(view), in_sync = ?Vec::from_iter(&view.in_sync), silent = ?Vec::from_iter(&view.silent),
+            min_insync_replicas = view.floor, "the replica set has changed"
+        );
+    }
+    if view.role == Role::Leader && view.commits_blocked() && !(before.role == Role::Leader && before.commits_blocked())
+    {
+        tracing::warn!(
+            silent = ?Vec::from_iter(&view.silent),
+            "writes are blocked by a silent member that cannot be removed from the in-sync replicas. Start that member"
+        );
+    }
+    if view.unclean_epoch == Some(epoch) && before.unclean_epoch != view.unclean_epoch {
+        tracing::warn!(epoch, "the leader was elected uncleanly, so acknowledged records may have been lost");
+    }
+}
+
+/// Logs the progress of a follower that is not in sync.
+pub(super) fn rebuild(view: &View, CopyProgress { copied_bytes, lag_records }: CopyProgress) {
+    if lag_records > 0 && !view.live_in_sync().any(|node_id| node_id == view.node_id) {
+        tracing::info!(copied_bytes, remaining_records = lag_records, "copying the leader's logs");
+    }
+}

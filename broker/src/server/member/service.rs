@@ -1,0 +1,97 @@
+//! A member's responses on its peer listener, and the forwarding of clients' requests to the leader.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use rustls::ServerConfig;
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+
+use super::handle::{Input, Shared};
+use crate::api::forwarding;
+use crate::membership::{Command, Status};
+use crate::replication::{Credentials, Leader, PeerId, PeerService, RequestKind, Response};
+use crate::state::cluster::ForwardError;
+
+/// The time that the leader gets for a forwarded request. It is Kafka's default `request.timeout.ms`.
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// An operator's request, in JSON.
+#[derive(Serialize, Deserialize)]
+pub(super) enum AdminRequest {
+    /// The response is a `ReplicaSetStatus`.
+    Status,
+    /// The response is a `Result<(), CommandError>`.
+    Execute(Command),
+}
+
+impl PeerService for Shared {
+    fn credentials(&self) -> Option<Credentials> {
+        self.credentials.lock().clone()
+    }
+
+    fn tls(&self) -> Option<Arc<ServerConfig>> {
+        self.tls.as_ref().map(|tls| tls.server.current())
+    }
+
+    fn respond(&self, caller: Option<PeerId>, kind: RequestKind, request: Bytes) -> Response<'_> {
+        Box::pin(async move {
+            match kind {
+                RequestKind::Status => self.exchange_status(caller?, &request).await,
+                RequestKind::Command => self.administer(&request).await,
+                RequestKind::Forward => Some(self.run_forwarded(caller?, request).await.unwrap_or_default()),
+            }
+        })
+    }
+
+    fn leader(&self) -> Option<Arc<Leader>> {
+        self.links.lock().fetch_service.clone()
+    }
+}
+
+impl Shared {
+    async fn exchange_status(&self, caller: PeerId, request: &[u8]) -> Option<Bytes> {
+        let status: Box<Status> = serde_json::from_slice(request).ok()?;
+        if (status.member.node_id, status.member.directory_id) != (caller.node_id, caller.directory_id) {
+            return None;
+        }
+        let (reply, own) = oneshot::channel();
+        self.inputs.send(Input::Status(status, reply)).await.ok()?;
+        encode(&own.await.ok()?)
+    }
+
+    async fn administer(&self, request: &[u8]) -> Option<Bytes> {
+        match serde_json::from_slice(request).ok()? {
+            AdminRequest::Status => encode(&self.status()),
+            AdminRequest::Execute(command) => encode(&self.command(command).await),
+        }
+    }
+
+    /// Returns `None` if the request was not run.
+    async fn run_forwarded(&self, caller: PeerId, request: Bytes) -> Option<Bytes> {
+        let view = Arc::clone(&self.view.borrow());
+        view.members.iter().find(|it| (it.node_id, it.directory_id) == (caller.node_id, caller.directory_id))?;
+        let running = {
+            let links = self.links.lock();
+            let (state, resources) = (self.observed.state.upgrade()?, self.observed.resources.upgrade()?);
+            // The term waits for this task, which also outlasts a follower that disconnects.
+            links.tasks.as_ref()?.spawn(forwarding::serve(state, resources, request))
+        };
+        running.await.ok()
+    }
+
+    /// Makes one attempt to send a client's request to the leader.
+    pub(super) async fn forward(self: Arc<Self>, request: Bytes) -> Result<Bytes, ForwardError> {
+        let (leader, ended) = self.links.lock().leader.clone().ok_or(ForwardError::NotSent)?;
+        match ended.run_until_cancelled(leader.call(RequestKind::Forward, &request, FORWARD_TIMEOUT)).await {
+            Some(Ok(response)) => Ok(response),
+            Some(Err(error)) if !error.was_sent => Err(ForwardError::NotSent),
+            _ => Err(ForwardError::OutcomeUnknown),
+        }
+    }
+}
+
+pub(super) fn encode(message: &impl Serialize) -> Option<Bytes> {
+    serde_json::to_vec(message).ok().map(Bytes::from)
+}

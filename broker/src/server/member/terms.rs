@@ -1,0 +1,174 @@
+//! The sequence of a member's terms. Changing from one to the next closes and reopens the logs.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use pillion_trace_context::causes;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::handle::Shared;
+use super::term::Term;
+use crate::membership::Action;
+use crate::metadata::catalogue::CatalogueRole;
+use crate::partition::ReplicationHub;
+use crate::security::authentication::LoadedSecurity;
+use crate::server::error::{StartError, StopError};
+use crate::server::listeners::Listeners;
+use crate::server::storage::Storage;
+
+/// A change that may wait for the disk.
+pub(super) enum Change {
+    /// [`Action::Lead`], [`Action::Follow`] or [`Action::Idle`].
+    Role(Action),
+    /// Recovers a follower's logs by opening them again.
+    Reopen,
+    /// Also discards the logs that are still damaged then, so that they are copied again.
+    Rebuild,
+}
+
+pub(super) struct Terms {
+    pub(super) shared: Arc<Shared>,
+    pub(super) storage: Arc<Storage>,
+    pub(super) listeners: Listeners,
+    security: LoadedSecurity,
+    pub(super) current: Option<Term>,
+    /// The reason that there is no current term, unless none has been needed yet.
+    open_failure: Option<String>,
+    opened_at: Instant,
+    /// The epoch that could not be led, until the machine is told.
+    pub(super) failed_epoch: Option<i32>,
+    /// The earliest time for the next leader's term, so that a member that cannot lead does not spin through epochs.
+    lead_at: Instant,
+}
+
+impl Terms {
+    pub(super) fn new(
+        shared: &Arc<Shared>,
+        storage: Arc<Storage>,
+        listeners: Listeners,
+        security: LoadedSecurity,
+    ) -> Self {
+        let (shared, opened_at, lead_at) = (Arc::clone(shared), Instant::now(), Instant::now());
+        Self {
+            shared,
+            storage,
+            listeners,
+            security,
+            current: None,
+            open_failure: None,
+            opened_at,
+            failed_epoch: None,
+            lead_at,
+        }
+    }
+
+    /// Opens a member's logs as a follower without a leader, and returns the last epoch that it has seen.
+    pub(super) async fn open_first(&mut self) -> Result<i32, StartError> {
+        let term = self.open(None).await?;
+        let catalogue = self.current.insert(term).state().catalogue.replica_log();
+        Ok(catalogue.and_then(|log| log.positions().ok()).map_or(0, |positions| positions.latest_epoch))
+    }
+
+    pub(super) async fn change(mut self: Box<Self>, change: Change) -> Box<Self> {
+        match change {
+            Change::Role(Action::Lead { epoch }) => {
+                self.close_or_warn().await;
+                tokio::time::sleep_until(self.lead_at).await;
+                self.begin(Some(epoch)).await;
+                self.failed_epoch = self.current.is_none().then_some(epoch);
+            }
+            Change::Role(action) => self.follow(action).await,
+            Change::Reopen => self.reopen().await,
+            Change::Rebuild => self.rebuild().await,
+        }
+        self
+    }
+
+    pub(super) fn delay_leading(&mut self, delay: Duration) {
+        self.lead_at = Instant::now() + delay;
+    }
+
+    pub(super) fn failure(&self) -> Option<String> {
+        self.current.as_ref().map_or_else(|| self.open_failure.clone(), Term::failure)
+    }
+
+    /// Whether a follower has had a failure for `interval` that only [`Change::Reopen`] can end.
+    pub(super) fn is_reopen_due(&self, interval: Duration) -> bool {
+        let has_failed = |term: &Term| !term.is_leader() && term.lasting_failure().is_some();
+        self.opened_at.elapsed() >= interval && self.current.as_ref().map_or(self.open_failure.is_some(), has_failed)
+    }
+
+    /// Ends the current term, if there is one, and closes its logs.
+    pub(super) async fn close(&mut self) -> Result<(), StopError> {
+        let Some(term) = self.current.take() else { return Ok(()) };
+        let (state, storage) = (term.end().await, Arc::clone(&self.storage));
+        tokio::task::spawn_blocking(move || storage.close(&state)).await.map_err(|_| StopError::RuntimeEnded)?
+    }
+
+    async fn close_or_warn(&mut self) {
+        if let Err(error) = self.close().await {
+            tracing::warn!(error = causes::text(&error), "cannot close the logs cleanly, so they are recovered");
+        }
+    }
+
+    async fn follow(&mut self, action: Action) {
+        match &mut self.current {
+            Some(term) if !term.is_leader() => term.stop_fetching().await,
+            None if self.open_failure.is_some() && action == Action::Idle => {}
+            _ => self.reopen().await,
+        }
+        if let (Action::Follow { leader, address, epoch, unclean_epoch }, Some(term)) = (action, &mut self.current)
+            && let Some(endpoint) = self.shared.endpoint(leader, address)
+        {
+            term.follow(endpoint, epoch, unclean_epoch);
+        }
+    }
+
+    async fn reopen(&mut self) {
+        self.close_or_warn().await;
+        self.begin(None).await;
+    }
+
+    async fn rebuild(&mut self) {
+        self.reopen().await;
+        let Some(topics) = self.current.as_ref().map(|term| term.state().topics.snapshot()) else { return };
+        let damaged = topics.all().flat_map(|topic| &topic.partitions).filter(|partition| partition.is_offline());
+        let damaged: Vec<_> = damaged.map(|partition| (Arc::clone(partition.topic()), partition.index())).collect();
+        drop(topics);
+        if damaged.is_empty() {
+            return;
+        }
+        self.close_or_warn().await;
+        let (storage, root) = (Arc::clone(&self.storage), self.shared.config().data_directory);
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || storage.discard(&root, &damaged)).await {
+            tracing::error!(%error, "cannot discard the damaged logs. Check the disk");
+        }
+        self.begin(None).await;
+    }
+
+    async fn begin(&mut self, epoch: Option<i32>) {
+        let opened = self.open(epoch).await.map_err(|error| format!("cannot open the logs: {}", causes::text(&error)));
+        (self.open_failure, self.opened_at) = (opened.as_ref().err().cloned(), Instant::now());
+        self.current = opened.ok();
+    }
+
+    async fn open(&self, epoch: Option<i32>) -> Result<Term, StartError> {
+        let (config, end) = (self.shared.config(), CancellationToken::new());
+        let (hub, role) = match epoch {
+            None => (ReplicationHub::follower(), CatalogueRole::Follower),
+            Some(epoch) => {
+                // Long enough for the leader to drop a lagging follower several times over.
+                let commit_timeout = 5 * (config.cluster.lag_time_max + config.cluster.session_timeout);
+                (
+                    ReplicationHub::leader(Vec::new()),
+                    CatalogueRole::Leader { epoch, commit_timeout, end_term: end.clone() },
+                )
+            }
+        };
+        let (storage, security, replica) = (Arc::clone(&self.storage), self.security.clone(), (Arc::clone(&hub), role));
+        let opened = tokio::task::spawn_blocking(move || storage.open(config, security, Some(replica))).await;
+        let state = opened.map_err(|_| StartError::RuntimeEnded)??;
+        Ok(Term::begin(&self.shared, state, (hub, end), epoch, &self.listeners))
+    }
+}
