@@ -12,7 +12,7 @@ use crate::support::{TestBroker, config};
 /// A disk and the power it is under.
 #[derive(Clone)]
 pub(super) struct Machine {
-    disk: SimulatedDisk,
+    pub(super) disk: SimulatedDisk,
     powered: Arc<AtomicBool>,
 }
 

@@ -1,0 +1,77 @@
+//! Members whose disks fail, hang, fill up or lose data.
+
+use std::path::Path;
+
+use pillion_broker::Disk;
+
+use crate::set::{DATA, Set};
+
+const PARTITION: &str = "/data/orders-0";
+
+/// Checks that another member takes over while the leader has a fault, and that the old leader returns after it.
+fn hands_over<T>(settings: &[(&str, &str)], fault: impl FnOnce(&Set, i32) -> T, repair: impl FnOnce(&Set, i32, T)) {
+    let set = Set::formed(3, settings);
+    set.produce("before");
+    let leader = set.leader();
+    let held = fault(&set, leader);
+    set.produce("during");
+    assert_ne!(set.leader(), leader);
+    repair(&set, leader, held);
+    set.await_in_sync(&[1, 2, 3]);
+    set.await_equal_replicas();
+    assert_eq!(set.values(), ["before", "during"]);
+}
+
+#[test]
+fn a_leader_whose_syncs_fail_hands_over() {
+    hands_over(&[], |set, node| set.disk(node).fail_syncs(true), |set, node, ()| set.disk(node).fail_syncs(false));
+}
+
+#[test]
+fn a_leader_whose_writes_fail_hands_over() {
+    hands_over(&[], |set, node| set.disk(node).fail_writes(true), |set, node, ()| set.disk(node).fail_writes(false));
+}
+
+#[test]
+fn a_leader_whose_disk_hangs_hands_over() {
+    hands_over(&[], |set, node| set.disk(node).hold_syncs_of(DATA), |_, _, held| held.release());
+}
+
+#[test]
+fn a_leader_whose_disk_is_nearly_full_hands_over() {
+    let fill = |set: &Set, node| {
+        set.disk(node).fill_after(8 << 20);
+        // The free space is read again at most a second after the last time, when a producer needs it.
+        let is_refused = || set.try_produce(node, crate::support::batch(&["before"])).is_none_or(|(code, _)| code != 0);
+        set.wait_for("a refusal", || is_refused().then_some(()));
+    };
+    hands_over(&[("log.min.free.bytes", "16777216")], fill, |_, _, ()| {});
+}
+
+/// Checks that a stopped follower's damage is never served, and is replaced by a new copy.
+fn is_copied_again(damage: impl FnOnce(&Set, i32)) {
+    let mut set = Set::formed(3, &[]);
+    set.produce("first");
+    set.produce("second");
+    let follower = set.followers()[0];
+    set.stop(follower);
+    damage(&set, follower);
+    set.start(follower);
+    set.await_in_sync(&[1, 2, 3]);
+    set.await_equal_replicas();
+    set.execute(pillion_broker::ReplicaSetCommand::Switchover { to: Some(follower) }).expect("it is in sync");
+    assert_eq!(set.values(), ["first", "second"]);
+}
+
+#[test]
+fn a_followers_truncated_log_is_copied_again() {
+    is_copied_again(|set, node| {
+        let segment = set.disk(node).open_existing(&Path::new(PARTITION).join("00000000000000000000.log"));
+        segment.and_then(|segment| segment.truncate(20)).expect("the segment exists");
+    });
+}
+
+#[test]
+fn a_followers_missing_log_is_copied_again() {
+    is_copied_again(|set, node| set.disk(node).remove(Path::new(PARTITION)).expect("it can be removed"));
+}

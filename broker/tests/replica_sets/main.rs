@@ -1,0 +1,24 @@
+//! Whole replica sets in one process: members on simulated disks, real sockets, and an arbiter in memory.
+
+mod arbiter;
+mod bad_input;
+#[path = "../over_sockets/authentication/certificates.rs"]
+#[allow(dead_code, reason = "shared with the tests of authentication, which use the rest")]
+mod certificates;
+mod disks;
+mod failover;
+#[path = "../groups_over_sockets/member.rs"]
+#[allow(dead_code, reason = "shared with the tests of groups, which use the rest")]
+mod groups;
+#[path = "../over_sockets/crash/machine.rs"]
+#[allow(dead_code, reason = "shared with the crash tests, which use the rest")]
+mod machine;
+mod membership;
+mod power_cuts;
+mod set;
+#[path = "../over_sockets/support/mod.rs"]
+#[allow(dead_code, unused_imports, reason = "shared with the other tests over sockets, which use the rest")]
+mod support;
+#[path = "../transactions_over_sockets/producer.rs"]
+#[allow(dead_code, reason = "shared with the tests of transactions, which use the rest")]
+mod transactions;
