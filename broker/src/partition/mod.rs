@@ -40,7 +40,6 @@ pub(crate) use error::AppendError;
 pub(crate) use isolation::Isolation;
 pub(crate) use journal::{Journal, SyncGroup};
 pub(crate) use memory::LogMemory;
-#[allow(unused_imports)]
 pub(crate) use replica::{
     Agreement, FetchPosition, FollowerSession, Followers, LeaderPhase, LogKey, ReplicaError, ReplicaLog,
     ReplicaPositions, ReplicationHub, WriteCheckpoints,
