@@ -7,6 +7,7 @@ import { group, groups } from "./groups.js";
 import { login, showUser } from "./login.js";
 import { message, messages } from "./messages.js";
 import { overview } from "./overview.js";
+import { replicas } from "./replicas.js";
 import { saga, sagas } from "./sagas.js";
 import { Refusal, fetchJson } from "./server.js";
 import { topicConfiguration, topicConsumers, topicPartitions } from "./topic.js";
@@ -38,6 +39,7 @@ function find([name = "", ...rest], query) {
   if (name === "sagas") return ["sagas", sagas(query, settings)];
   if (name === "saga" && one != null) return ["sagas", saga(one, settings)];
   if (name === "broker") return ["broker", broker()];
+  if (name === "replicas") return ["replicas", replicas()];
   const element = h("div", {}, heading("Page not found"), h("p", { class: "empty" }, h("a", { href: "#/" }, "Go to the overview")));
   return ["", { title: "Page not found", element, update: async () => {}, every: null }];
 }
@@ -158,5 +160,6 @@ if (redirected) {
 
 fetchJson("api/overview").then((seen) => {
   Object.assign(settings, seen.settings, { hasTraces: seen.hasTraces, user: seen.user });
+  document.querySelector("nav a[data-view=replicas]").hidden = !seen.hasReplicaSet;
   if (seen.user) showUser(seen.user);
 }, () => {}).finally(route);

@@ -50,7 +50,7 @@ macro_rules! script {
     };
 }
 
-static ASSETS: [Asset; 23] = [
+static ASSETS: [Asset; 24] = [
     asset!("icon.svg", "image/svg+xml"),
     script!("app.js"),
     script!("broker.js"),
@@ -67,6 +67,7 @@ static ASSETS: [Asset; 23] = [
     script!("overview.js"),
     script!("payload.js"),
     script!("produce.js"),
+    script!("replicas.js"),
     script!("sagas.js"),
     script!("server.js"),
     script!("services.js"),

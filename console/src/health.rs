@@ -2,7 +2,8 @@
 //!
 //! `/readyz?part=broker` and `?part=connectors` ask for one of the two only. A connector on standby is ready: it is
 //! there to take over, and a rolling update that waited for it would wait for ever. `?part=outbox` asks whether a
-//! service may write events, which it may while the broker is away: the slot keeps them.
+//! service may write events, which it may while the broker is away: the slot keeps them. The connectors of a replica set's
+//! follower are on standby too, but the slot may not exist yet, which `?part=outbox` waits for.
 //!
 //! `?allow=paused` combines with any of these and accepts a paused connector (`on.failure=pause`) whose slot exists. A
 //! connector that an operator has paused is ready if its slot exists, or the pause would take the service out of rotation.
@@ -87,7 +88,8 @@ fn readiness_allowing(watched: &Watched, part: Option<Part>, allow: Option<Allow
         reasons.extend(of_broker(watched).into_iter().map(|reason| Reason { part: "broker".to_owned(), reason }));
     }
     if part != Some(Part::Broker) {
-        reasons.extend(watched.connectors().iter().filter_map(|connector| of_connector(connector, part, allow)));
+        let is_member = watched.replica_set().is_some();
+        reasons.extend(watched.connectors().iter().filter_map(|one| of_connector(one, part, allow, is_member)));
     }
     if is_starting && reasons.is_empty() {
         reasons.push(Reason { part: "process".to_owned(), reason: "it is starting".to_owned() });
@@ -123,7 +125,12 @@ fn sentence(reason: Unready) -> String {
     }
 }
 
-fn of_connector(connector: &WatchedConnector, part: Option<Part>, allow: Option<Allow>) -> Option<Reason> {
+fn of_connector(
+    connector: &WatchedConnector,
+    part: Option<Part>,
+    allow: Option<Allow>,
+    is_member: bool,
+) -> Option<Reason> {
     let seen = connector.status.snapshot();
     let name = format!("connector {}", connector.name);
     // A service that runs without the slot would write events that are never published.
@@ -139,6 +146,9 @@ fn of_connector(connector: &WatchedConnector, part: Option<Part>, allow: Option<
             .then(|| Reason { part: name, reason: format!("it is paused: {}", redact::text(&pause.reason)) });
     }
     let state = match seen.state {
+        ConnectorState::Standby if is_member && part == Some(Part::Outbox) && !keeps_events => {
+            "it has not found its replication slot yet"
+        }
         ConnectorState::Streaming | ConnectorState::Standby => return None,
         ConnectorState::WaitingForBroker if part == Some(Part::Outbox) => return None,
         ConnectorState::Starting => "it is starting",

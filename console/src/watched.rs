@@ -7,7 +7,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
-use pillion_broker::{BrokerObserver, InternalAccess};
+use pillion_broker::{BrokerObserver, InternalAccess, ReplicaSet};
 use pillion_cdc::{ConnectorConfig, Status, TableStatus};
 use pillion_client::{SaslMechanism, SecurityConfig};
 use pillion_tls::ReloadingServerConfig;
@@ -169,6 +169,11 @@ impl Watched {
             Viewer::Anonymous => broker.without_names(),
             Viewer::User(user) => broker.for_user(&user.name, user.host),
         })
+    }
+
+    /// The replica set that the broker in this process is a member of.
+    pub(crate) fn replica_set(&self) -> Option<ReplicaSet> {
+        self.parts.read().broker.as_ref()?.replica_set()
     }
 
     pub(crate) fn connectors(&self) -> Vec<WatchedConnector> {

@@ -55,6 +55,47 @@ groups:
         annotations:
           summary: "Connections to {{ $labels.instance }} are being refused"
           description: "max.connections or max.connections.per.ip has been reached. Check for a client that leaks connections."
+      - alert: PillionNoLeader
+        expr: pillion_replica_set_has_leader == 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Replica set {{ $labels.replica_set }} has no leader, as seen from {{ $labels.instance }}"
+          description: "Clients cannot produce or consume through this member. `pillion cluster status` shows the in-sync members and the state of PostgreSQL."
+      - alert: PillionCommitsBlocked
+        expr: pillion_replica_set_commits_blocked == 1
+        for: 30s
+        labels: { severity: critical }
+        annotations:
+          summary: "Replica set {{ $labels.replica_set }} cannot commit records"
+          description: "An in-sync member is silent, and min.insync.replicas or an unusable PostgreSQL prevents its removal. Restore the member, or PostgreSQL."
+      - alert: PillionUnderReplicated
+        expr: pillion_replica_set_in_sync_members < pillion_replica_set_members and ignoring (role) pillion_replica_set_role{role="leader"} == 1
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Replica set {{ $labels.replica_set }} has only {{ $value }} members in sync"
+          description: "A member is down or still copying, so another failure may stop the set. `pillion cluster status` shows its lag."
+      - alert: PillionArbiterUnusable
+        expr: pillion_replica_set_arbiter_healthy == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot use the replica set's row in PostgreSQL"
+          description: "Traffic continues, but this member cannot be elected or change the in-sync set. Its log and its web console give the reason."
+      - alert: PillionReplicaLogFailed
+        expr: pillion_replica_set_log_failed == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} cannot use its disk or one of its logs"
+          description: "The member cannot lead until it has caught up again. Its log and its web console give the reason."
+      - alert: PillionUncleanElection
+        expr: changes(pillion_replica_set_unclean_epoch[1h]) > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "Replica set {{ $labels.replica_set }} had an unclean election"
+          description: "Acknowledged records may be lost. `pillion outbox audit` finds the missing events."
       - alert: PillionGroupBehind
         expr: pillion_group_lag_records > 10000 and deriv(pillion_group_lag_records[15m]) > 0
         for: 15m

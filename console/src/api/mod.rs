@@ -17,6 +17,7 @@ mod messages;
 mod overview;
 mod payload;
 mod produce;
+mod replica_set;
 mod reset_offsets;
 mod rows;
 mod sagas;
@@ -79,6 +80,7 @@ const ROUTES: &[Route] = &[
     ("/api/traces", Role::Administrator, || get(traces::list)),
     ("/api/trace", Role::Administrator, || get(traces::describe)),
     ("/api/broker", Role::Monitor, || get(broker::describe)),
+    ("/api/replica-set", Role::Monitor, || get(replica_set::describe)),
 ];
 
 /// The least role for a path of the API.

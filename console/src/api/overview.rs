@@ -48,6 +48,7 @@ pub(super) async fn overview(
         "readiness": readiness,
         "settings": { "allowWrites": api.config.allow_writes, "traceUrl": api.config.trace_url },
         "hasTraces": watched.traces().is_some() && watched.permits(Role::Administrator),
+        "hasReplicaSet": is_monitor && watched.replica_set().is_some(),
         "process": process.as_ref().map(process_json),
         "broker": broker,
         "connectors": connectors.iter().map(connectors::summary).collect::<Vec<_>>(),

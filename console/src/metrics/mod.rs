@@ -8,6 +8,7 @@ mod captured_tables;
 mod connectors;
 mod groups;
 mod process;
+mod replica_set;
 mod security;
 mod topics;
 
@@ -103,6 +104,9 @@ fn scrape(watched: &Watched, bytes: usize) -> String {
     }
     if let Some(seen) = watched.broker().and_then(|broker| broker.share_groups()) {
         groups::write_share_totals(&mut exposition, &seen);
+    }
+    if let Some(set) = watched.replica_set() {
+        replica_set::write(&mut exposition, &set.status());
     }
     security::write(&mut exposition, watched);
     connectors::write(&mut exposition, &watched.connectors());

@@ -7,6 +7,7 @@ use std::path::Path;
 use serde_json::Value;
 
 use crate::metrics::{busy, parse};
+use crate::replica_set::of_joining_member;
 
 fn read(path: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy").join(path)).unwrap()
@@ -40,7 +41,9 @@ fn unknown(expressions: &[String], known: &BTreeSet<String>) -> Vec<String> {
 #[tokio::test]
 async fn dashboard_and_alerts_ask_for_what_there_is_and_leave_nothing_out() {
     let (scene, answer) = busy().await;
-    let families = parse(&answer.body);
+    let [of_member] = of_joining_member(["/metrics"]).await;
+    let mut families = parse(&of_member.body);
+    families.extend(parse(&answer.body));
     scene.stop().await;
     let mut known: BTreeSet<String> = families.keys().cloned().collect();
     known.extend(families.values().flat_map(|family| family.series.iter().map(|(name, ..)| name.clone())));

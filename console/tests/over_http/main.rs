@@ -11,6 +11,7 @@ mod login;
 mod metrics;
 mod permissions;
 mod records;
+mod replica_set;
 mod sagas;
 mod scene;
 mod secured;

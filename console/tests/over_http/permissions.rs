@@ -38,6 +38,7 @@ const REQUESTS: &[(&str, &str, u16, u16)] = &[
     ("/api/traces", "", 403, 403),
     ("/api/trace?id=1", "", 403, 403),
     ("/api/broker", "", 403, 200),
+    ("/api/replica-set", "", 403, 200),
 ];
 
 #[test]
