@@ -27,6 +27,7 @@ mod process;
 mod produce;
 mod profile;
 mod quota;
+mod replica_set;
 mod report;
 mod run;
 mod security;
@@ -88,6 +89,7 @@ enum Command {
     DeadLetter(dead_letter::Arguments),
     Doctor(doctor::Arguments),
     Health(health::Arguments),
+    Cluster(replica_set::Arguments),
     #[command(alias = "topics")]
     Topic(topic::Arguments),
     #[command(aliases = ["groups", "consumer-groups"])]
@@ -159,6 +161,7 @@ impl CommandLine {
             Command::DeadLetter(arguments) => arguments.execute(),
             Command::Doctor(arguments) => arguments.execute(),
             Command::Health(arguments) => arguments.execute(),
+            Command::Cluster(arguments) => arguments.execute(),
             Command::Topic(arguments) => arguments.execute(),
             Command::Group(arguments) => arguments.execute(),
             Command::Produce(arguments) => arguments.execute(),

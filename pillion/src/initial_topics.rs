@@ -1,14 +1,16 @@
 //! Creates the topics of `KAFKA_CREATE_TOPICS` before the broker starts.
 //!
 //! A first, short run of the broker listens on a loopback port only. No client can then auto-create a topic with other
-//! settings first, and the advertised addresses need not be reachable from inside the container.
+//! settings first, and the advertised addresses need not be reachable from inside the container. A member of a
+//! replica set cannot run alone, so it creates them when it first leads.
 
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use pillion_broker::{Broker, ListenerConfig, SecurityProtocol};
+use pillion_broker::{Broker, ListenerConfig, RunningBroker, SecurityProtocol};
 use pillion_client::{Client, ClientConfig, ErrorCode, NewTopic};
 use pillion_console::Cluster;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::config::Configuration;
 use crate::own_broker;
@@ -21,9 +23,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// # Errors
 /// When the broker cannot start or stop.
 pub(crate) async fn create(configuration: &Configuration) -> Result<()> {
-    let Some(config) = configuration.broker.as_ref().filter(|_| !configuration.initial_topics.is_empty()) else {
-        return Ok(());
-    };
+    let is_needed = !configuration.initial_topics.is_empty() && configuration.arbiter.is_none();
+    let Some(config) = configuration.broker.as_ref().filter(|_| is_needed) else { return Ok(()) };
     let mut config = config.clone();
     // The listener keeps its protection, and with it the internal listener that the request uses.
     let secured =
@@ -35,6 +36,18 @@ pub(crate) async fn create(configuration: &Configuration) -> Result<()> {
         tracing::error!("KAFKA_CREATE_TOPICS: {error:#}");
     }
     broker.shutdown().await.context("the broker did not stop cleanly after it created KAFKA_CREATE_TOPICS")
+}
+
+/// In a member of a replica set, starts a task that creates the missing topics once that member leads.
+pub(crate) fn create_as_leader(broker: &RunningBroker, topics: Vec<NewTopic>) -> Option<AbortOnDropHandle<()>> {
+    let mut leadership = broker.replica_set().filter(|_| !topics.is_empty())?.leadership();
+    let cluster = own_broker::cluster(broker);
+    Some(AbortOnDropHandle::new(tokio::spawn(async move {
+        let is_leader = leadership.wait_for(Option::is_some).await.is_ok();
+        if is_leader && let Err(error) = request(cluster, topics).await {
+            tracing::error!("KAFKA_CREATE_TOPICS: {error:#}");
+        }
+    })))
 }
 
 async fn request(Cluster { bootstrap_servers, security }: Cluster, topics: Vec<NewTopic>) -> Result<()> {

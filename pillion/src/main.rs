@@ -9,6 +9,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod allocator;
+mod arbiter;
 mod child_process;
 mod cli;
 mod config;

@@ -4,6 +4,8 @@
 //! is in this process. Invariant: the broker answers before a connector starts, and ends after all of them. A
 //! connector's fatal error ends the process, unless that connector has `on.failure=pause`. The console answers first
 //! and ends last, so that it can say what is not there yet, or any more.
+//!
+//! In a member of a replica set, the connectors publish only while it leads, and a halt of the member ends the process.
 
 use std::collections::HashMap;
 use std::io::{IsTerminal, Write};
@@ -12,19 +14,21 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, bail};
-use pillion_broker::{Broker, BrokerConfig, RunningBroker, SecurityProtocol};
+use pillion_broker::{Broker, BrokerConfig, ReplicaSet, RunningBroker, SecurityProtocol};
 use pillion_cdc::{Connector, ConnectorConfig, ConnectorError, StartError};
 use pillion_client::SecurityConfig;
 use pillion_console::{Cluster, Console, Watched, WatchedConnector};
 use pillion_trace_context::telemetry::{self, LogFormat, TelemetrySettings};
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 
+use crate::arbiter::PostgresArbiter;
 use crate::config::redaction::escaped;
 use crate::config::{self, Configuration, NamedConnector};
-use crate::own_broker;
 use crate::reloading::{Reloading, Reread};
+use crate::{initial_topics, own_broker};
 
 /// Spans of this target are there for the log's lines only and are not exported: they last as long as the process.
 const LOG_CONTEXT: &str = "log_context";
@@ -37,6 +41,7 @@ pub(crate) struct Sidecar {
     connectors: Connectors,
     console: Option<Console>,
     data_directory: Option<DataDirectory>,
+    topic_creation: Option<AbortOnDropHandle<()>>,
 }
 
 /// The broker's data directory, for messages.
@@ -64,6 +69,8 @@ struct Connectors {
     stop: CancellationToken,
     /// Where the console looks, if there is one.
     watched: Watched,
+    /// The set whose leadership they wait for, if this process is a member of one.
+    replica_set: Option<ReplicaSet>,
 }
 
 impl Sidecar {
@@ -91,15 +98,21 @@ impl Sidecar {
         let broker = match configuration.broker {
             Some(config) => {
                 watched.broker_is_coming();
-                Some(Broker::start(config).await?)
+                Some(match configuration.arbiter.map(|url| PostgresArbiter::new(url, &config)) {
+                    Some(arbiter) => Broker::start_member(config, Arc::new(arbiter)).await?,
+                    None => Broker::start(config).await?,
+                })
             }
             None => None,
         };
         for (name, address) in broker.iter().flat_map(|broker| broker.addresses()) {
             tracing::info!(listener = name, %address, "broker is listening");
         }
-        let connectors = Connectors { watched: watched.clone(), ..Connectors::default() };
-        let mut sidecar = Self { broker, connectors, console, data_directory };
+        let replica_set = broker.as_ref().and_then(RunningBroker::replica_set);
+        let connectors = Connectors { watched: watched.clone(), replica_set, ..Connectors::default() };
+        let topic_creation =
+            broker.as_ref().and_then(|broker| initial_topics::create_as_leader(broker, configuration.initial_topics));
+        let mut sidecar = Self { broker, connectors, console, data_directory, topic_creation };
         let own = sidecar.broker.as_ref();
         if let Some(broker) = own {
             broker.internal_access().into_iter().for_each(|access| watched.log_in_through(access));
@@ -154,12 +167,18 @@ impl Sidecar {
         Ok(())
     }
 
-    /// Waits until a connector ends by itself, which it does only when it cannot go on; forever without one.
+    /// Waits until a connector fails or the replica set's member halts; forever without either.
     ///
     /// # Errors
     /// Always, with the reason.
     pub(crate) async fn ended(&mut self) -> Result<()> {
-        let Some((label, ended)) = self.connectors.next().await else { return std::future::pending().await };
+        let replica_set = self.connectors.replica_set.clone();
+        let (label, ended) = tokio::select! {
+            biased;
+            Some(reason) = async { Some(replica_set?.halted().await) } => return Err(reason.into()),
+            Some(ended) = self.connectors.next() => ended,
+            else => return std::future::pending().await,
+        };
         let directory = self.data_directory.as_ref().filter(|_| label.uses_own_broker);
         let error = match ended {
             Ok(Ok(())) => anyhow!("the connector stopped unexpectedly"),
@@ -181,9 +200,13 @@ impl Sidecar {
         let kafka = self.broker.as_ref().map(|_| listeners.collect::<Vec<_>>().join(", "));
         let data_directory = self.data_directory.as_ref().map(|directory| directory.path.display().to_string());
         let console = self.console_url();
+        let replica_set = self.connectors.replica_set.as_ref().map(|set| {
+            let status = set.status();
+            format!("{}, node {}, on {}", status.name, status.node_id, set.peer_address())
+        });
         let format = TelemetrySettings::from_environment("pillion", version).ok().and_then(|read| read.log_format);
         if !format.map_or_else(|| std::io::stderr().is_terminal(), |format| format == LogFormat::Human) {
-            return tracing::info!(version, kafka, data_directory, console, "pillion started");
+            return tracing::info!(version, kafka, data_directory, console, replica_set, "pillion started");
         }
         let connector = |label: &ConnectorLabel| match &label.name {
             Some(name) => format!("{name}: {}", label.route),
@@ -192,6 +215,7 @@ impl Sidecar {
         let mut connectors: Vec<String> = self.connectors.labels.values().map(connector).collect();
         connectors.sort();
         let rows = [("Kafka", kafka), ("Data directory", data_directory), ("Web console", console)].into_iter();
+        let rows = rows.chain([("Replica set", replica_set)]);
         let rows = rows.chain(connectors.into_iter().map(|connector| ("Connector", Some(connector))));
         let lines: String =
             rows.filter_map(|(name, value)| Some(format!("  {name:16}{}\n", escaped(&value?)))).collect();
@@ -204,6 +228,7 @@ impl Sidecar {
     /// What the connectors could not finish; the broker is stopped all the same.
     pub(crate) async fn stop(mut self) -> Result<()> {
         let mut outcome = Ok(());
+        drop(self.topic_creation.take());
         self.connectors.watched.stopping();
         self.connectors.stop.cancel();
         while let Some((label, ended)) = self.connectors.next().await {
@@ -315,7 +340,14 @@ impl Connectors {
         if config.capture.is_enabled() {
             route.push_str(&format!(", topics {}.*", config.capture.topic_prefix()));
         }
-        let task = self.tasks.spawn(Connector::run_on_thread(config, self.stop.clone()).instrument(span));
+        let (replica_set, stop) = (self.replica_set.clone(), self.stop.clone());
+        let running = async move {
+            match replica_set {
+                Some(set) => Connector::run_while_leader(config, &set.status().name, set.leadership(), stop).await,
+                None => Connector::run_on_thread(config, stop).await,
+            }
+        };
+        let task = self.tasks.spawn(running.instrument(span));
         self.labels.insert(task.id(), ConnectorLabel { name, route, uses_own_broker: broker.is_some() });
     }
 

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 
-use super::flags::{BrokerFlags, ConfigurationFlags};
+use super::flags::{BrokerFlags, ConfigurationFlags, ReplicaSetFlags};
 use super::process::{self, Kind};
 use crate::config::Parts;
 use crate::{initial_topics, sidecar, signals};
@@ -17,6 +17,7 @@ Examples:
   pillion broker --set num.partitions=3 --set log.durability=async
   pillion broker --listen 127.0.0.1:9092 --listener DOCKER://0.0.0.0:9094=pillion:9094
   pillion broker --set kafka.environment=true   replace a Kafka image: reads KAFKA_* variables
+  pillion broker --cluster URL --set node.id=2  join a replica set; see `pillion cluster --help`
 
 Once the broker is ready, its address is the first line on standard output.
 Each listener advertises its own address to clients. A listener on a wildcard address (0.0.0.0 or
@@ -26,6 +27,8 @@ pub(super) struct Arguments {
     #[command(flatten)]
     broker: BrokerFlags,
     #[command(flatten)]
+    replica_set: ReplicaSetFlags,
+    #[command(flatten)]
     configuration: ConfigurationFlags,
 }
 
@@ -34,6 +37,7 @@ impl Arguments {
         let read = move || {
             self.configuration.read(Parts { broker: true, connector: false }, |layers| {
                 self.broker.add_to(layers);
+                self.replica_set.add_to(layers);
             })
         };
         let configuration = read()?;

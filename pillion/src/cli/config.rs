@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 
 use super::connectors::print_warnings;
-use super::flags::{BrokerFlags, ConfigurationFlags, ConnectorFlags};
+use super::flags::{BrokerFlags, ConfigurationFlags, ConnectorFlags, ReplicaSetFlags};
 use super::text::Table;
 use crate::config::{self, Change, Configuration, Layers, Part, Parts};
 
@@ -54,6 +54,8 @@ enum Command {
 struct Source {
     #[command(flatten)]
     broker: BrokerFlags,
+    #[command(flatten)]
+    replica_set: ReplicaSetFlags,
     #[command(flatten)]
     connector: ConnectorFlags,
     #[command(flatten)]
@@ -127,6 +129,7 @@ impl Source {
     fn layers(&self) -> Layers {
         self.configuration.layers(Parts { broker: true, connector: true }, |layers| {
             self.broker.add_to(layers);
+            self.replica_set.add_to(layers);
             self.connector.add_to(layers);
         })
     }

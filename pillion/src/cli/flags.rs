@@ -77,6 +77,22 @@ impl BrokerFlags {
     }
 }
 
+/// The flag that names a replica set's database.
+#[derive(Debug, Args, Default)]
+pub(super) struct ReplicaSetFlags {
+    /// Database that decides which member of a replica set leads: postgresql://user:password@host:port/database
+    #[arg(long, value_name = "URL")]
+    cluster: Option<String>,
+}
+
+impl ReplicaSetFlags {
+    pub(super) fn add_to(&self, layers: &mut Layers) {
+        if let Some(url) = &self.cluster {
+            layers.add_flag("--cluster", config::CLUSTER_POSTGRES, url.clone());
+        }
+    }
+}
+
 /// The connector's flags.
 #[derive(Debug, Args, Default)]
 pub(super) struct ConnectorFlags {

@@ -3,7 +3,7 @@
 use anyhow::Result;
 use clap::Args;
 
-use super::flags::{BrokerFlags, ConfigurationFlags, ConnectorFlags};
+use super::flags::{BrokerFlags, ConfigurationFlags, ConnectorFlags, ReplicaSetFlags};
 use super::process::{self, Kind};
 use crate::config::Parts;
 use crate::{initial_topics, sidecar, signals};
@@ -16,6 +16,7 @@ Examples:
   pillion run --postgres URL --capture tables --table public.customers --auto-init
   pillion run --config pillion.toml --data-dir /var/lib/pillion --listen 0.0.0.0:9092
   pillion run --postgres URL --listener DOCKER://0.0.0.0:9094=pillion:9094
+  pillion run --postgres URL --cluster URL --set node.id=2   see `pillion cluster --help`
 
 Once the broker is ready, its address is the first line on standard output. Ctrl-C and SIGTERM
 stop the connector, then the broker. For the database setup, see `pillion outbox init --help`, or
@@ -27,6 +28,8 @@ pub(super) struct Arguments {
     #[command(flatten)]
     broker: BrokerFlags,
     #[command(flatten)]
+    replica_set: ReplicaSetFlags,
+    #[command(flatten)]
     connector: ConnectorFlags,
     #[command(flatten)]
     configuration: ConfigurationFlags,
@@ -37,6 +40,7 @@ impl Arguments {
         let read = move || {
             self.configuration.read(Parts { broker: true, connector: true }, |layers| {
                 self.broker.add_to(layers);
+                self.replica_set.add_to(layers);
                 self.connector.add_to(layers);
             })
         };

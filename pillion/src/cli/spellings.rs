@@ -102,7 +102,7 @@ const POINTERS: &[(&str, &[&str], &str)] = &[
         &["--user", "--password", "--sasl-mechanism"],
         "-X sasl.username=NAME and the other keys, or `pillion profile`",
     ),
-    ("", &["cluster", "info", "metadata", "kafka-cluster", "kafka-log-dirs"], "`pillion status`"),
+    ("", &["info", "metadata", "kafka-cluster", "kafka-log-dirs"], "`pillion status`"),
     (
         "",
         &["kafka-configs"],

@@ -19,7 +19,8 @@ impl FixedSettings {
         let is_fixed = |key: &str| match keys::find(key) {
             Some((_, Part::Connector)) => parts.connector,
             Some((_, Part::Process)) => key != keys::LOG_LEVEL,
-            Some((_, Part::Broker)) | None => false,
+            Some((_, Part::Broker)) => parts.broker && key == keys::CLUSTER_POSTGRES,
+            None => false,
         };
         let named = said.named.iter().map(|(name, settings)| (format!("connector.{name}."), settings));
         let mut fixed = BTreeSet::new();

@@ -76,6 +76,8 @@ pub(crate) const LISTENERS: &str = "listeners";
 pub(crate) const ADVERTISED_LISTENERS: &str = "advertised.listeners";
 /// The database of the outbox, as `postgresql://user:password@host:port/database`.
 pub(crate) const POSTGRES_URL: &str = "postgres.url";
+/// The database that decides which member of a replica set leads.
+pub(crate) const CLUSTER_POSTGRES: &str = "cluster.postgres";
 /// Whether the connector reads an outbox or captures ordinary tables.
 pub(crate) const CAPTURE: &str = "capture";
 /// Whether the connector makes table, publication and slot when they are missing.
@@ -135,7 +137,7 @@ pub(super) const DEFAULT_LISTENER: &str = "PLAINTEXT://127.0.0.1:9092";
 pub(super) const DEFAULT_BOOTSTRAP: &str = "127.0.0.1:9092";
 
 /// The broker's keys that its own table does not have: they are read before it.
-const BROKER_KEYS: [Key; 3] = [
+const BROKER_KEYS: [Key; 4] = [
     Key {
         name: LOG_DIRS,
         part: Part::Broker,
@@ -162,6 +164,15 @@ const BROKER_KEYS: [Key; 3] = [
         default: None,
         change: Change::AtStart,
         purpose: "the address that clients are given for each listener; by default, the address that it is bound to",
+    },
+    Key {
+        name: CLUSTER_POSTGRES,
+        part: Part::Broker,
+        kind: "password",
+        expected: "postgresql://user:password@host:port/database, with several hosts if they fail over",
+        default: None,
+        change: Change::AtStart,
+        purpose: "the database that decides which member of a replica set leads; without it, the broker is a single node",
     },
 ];
 

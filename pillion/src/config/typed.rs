@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use pillion_broker::BrokerConfig;
-use pillion_cdc::ConnectorConfig;
+use pillion_cdc::{ConnectorConfig, PostgresUrl};
 use pillion_client::NewTopic;
 use pillion_console::{ConsoleConfig, ConsoleOptions};
 use pillion_trace_context::telemetry;
@@ -38,6 +38,8 @@ impl Parts {
 pub(crate) struct Configuration {
     /// Present when the command runs a broker.
     pub(crate) broker: Option<BrokerConfig>,
+    /// `cluster.postgres`. Present when that broker is a member of a replica set.
+    pub(crate) arbiter: Option<PostgresUrl>,
     /// The connector of the plain keys. Present when the command runs connectors, unless those keys are only there for
     /// the named ones.
     pub(crate) connector: Option<ConnectorConfig>,
@@ -72,6 +74,7 @@ impl Configuration {
         let Said { plain, named, of_broker, has_secured_controller } = said;
         let mut reader = Reader { settings: plain, problems, warnings };
         let mut broker = parts.broker.then(|| reader.broker());
+        let arbiter = broker.as_ref().and_then(|config| reader.arbiter(config));
         if let Some(config) = &mut broker {
             let Reader { settings: plain, problems, warnings } = &mut reader;
             let has_client =
@@ -92,6 +95,7 @@ impl Configuration {
         let warnings = reader.warnings.iter().map(|warning| secrets.message(warning)).collect();
         Ok(Self {
             broker,
+            arbiter,
             connector,
             named_connectors,
             is_bootstrap_given,
@@ -120,12 +124,29 @@ impl Reader {
         for (key, setting) in self.settings.iter().filter(|(key, _)| known.contains(key)) {
             if let Err(error) = config.set(key, &setting.value) {
                 self.problems.push(format!("{error} ({})", setting.origin));
-            } else if *key == "min.insync.replicas" && setting.value.trim() != "1" {
-                let reason = "pillion is a single node, and acknowledges a record that has one copy";
-                self.warnings.push(format!("{key} ({}) has no effect: {reason}", setting.origin));
             }
         }
         config
+    }
+
+    /// Checks the broker's settings for a member of a replica set, or warns of those that a single node ignores.
+    fn arbiter(&mut self, config: &BrokerConfig) -> Option<PostgresUrl> {
+        let Some(Setting { value, origin }) = self.settings.get(keys::CLUSTER_POSTGRES) else {
+            for (key, Setting { value, origin }) in &self.settings {
+                let reason = match *key {
+                    "min.insync.replicas" if value.trim() != "1" => "and acknowledges a record that has one copy",
+                    _ if key.starts_with("cluster.") || *key == "replica.lag.time.max.ms" => {
+                        "because --cluster is not set"
+                    }
+                    _ => continue,
+                };
+                self.warnings.push(format!("{key} ({origin}) has no effect: pillion is a single node, {reason}"));
+            }
+            return None;
+        };
+        self.problems.extend(config.validate_membership().err().map(|error| error.to_string()));
+        // The value may hold a password, so it is not repeated.
+        value.parse().map_err(|error| self.problems.push(format!("cluster.postgres ({origin}): {error}"))).ok()
     }
 
     fn console(&mut self) -> (ConsoleConfig, ConsoleOptions) {

@@ -88,3 +88,27 @@ fn a_connector_without_a_database_says_how_to_give_one() {
     let error = read(&[], CONNECTOR).unwrap_err().to_string();
     assert!(error.contains("--postgres postgresql://"), "{error}");
 }
+
+#[test]
+fn the_settings_of_a_replica_set_need_its_database() {
+    let given = ["min.insync.replicas=2", "cluster.size=2", "cluster.postgres=postgresql://pillion:hunter2@db/sets"];
+    let member = read(&given, BROKER).unwrap();
+    assert!(member.arbiter.is_some() && member.warnings.is_empty(), "{:?}", member.warnings);
+    assert!(!format!("{member:?}").contains("hunter2"));
+    let single = read(&given[..2], BROKER).unwrap();
+    assert!(single.arbiter.is_none() && single.warnings.len() == 2, "{:?}", single.warnings);
+
+    let error = read(&["cluster.postgres=postgresql://me:hunter2/sets", "log.durability=async"], BROKER).unwrap_err();
+    assert!(error.problems.len() == 2 && !error.to_string().contains("hunter2"), "{error}");
+}
+
+#[test]
+fn members_may_use_tls_although_no_client_listener_does() {
+    let tls = ["cluster.postgres=postgresql://pillion@db/sets", "cluster.security.protocol=SSL"];
+    for key in ["ssl.truststore.location", "listener.name.cluster.ssl.truststore.location"] {
+        let setting = format!("{key}=ca.pem");
+        let member = read(&[tls[0], tls[1], &setting], BROKER).unwrap();
+        assert!(member.warnings.is_empty(), "{:?}", member.warnings);
+        assert!(read(&[tls[0], &setting], BROKER).unwrap_err().to_string().contains("has no effect"));
+    }
+}

@@ -1,0 +1,198 @@
+//! `pillion cluster`: shows and changes a replica set. Its row in PostgreSQL provides the members' addresses and the
+//! secret that they require.
+
+use std::io::{self, Write};
+
+use anyhow::{Context, Result};
+use clap::{Args, Subcommand};
+use pillion_broker::{MemberStatus, ReplicaSetAdmin, ReplicaSetCommand, ReplicaSetStatus};
+use serde_json::json;
+
+use super::flags::{ConfigurationFlags, ReplicaSetFlags};
+use super::process::{self, Kind};
+use super::text::{Table, or_dash, write_columns, write_json};
+use crate::arbiter::PostgresArbiter;
+use crate::config::Parts;
+
+/// Show and change a replica set: two or three brokers that hold the same data
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  pillion cluster status --cluster postgresql://pillion:secret@db/pillion
+  pillion cluster switchover --to 2 --config pillion.toml
+  pillion cluster remove 3 --cluster URL
+
+To form a set, start each node with its own node.id and addresses that the others can reach:
+  pillion broker --cluster URL --set node.id=1 --listen 10.0.0.1 --set cluster.listener=10.0.0.1:9093
+The first node keeps its data, and the others start with empty data directories.
+
+These commands read the set's row in PostgreSQL, and connect to the members' cluster.listener. They
+take cluster.name and the TLS settings from --config, --set and PILLION_* variables, as a member does.")]
+pub(super) struct Arguments {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Show the leader, the in-sync members and their lag
+    #[command(after_help = "Examples:\n  pillion cluster status --cluster URL\n  pillion cluster status --json")]
+    Status {
+        #[command(flatten)]
+        flags: Flags,
+    },
+    /// Hand the leadership to an in-sync follower, without losing records
+    #[command(after_help = "Examples:\n  pillion cluster switchover\n  pillion cluster switchover --to 2")]
+    Switchover {
+        /// The successor's node.id [default: the preferred leader, or any in-sync follower]
+        #[arg(long, value_name = "NODE")]
+        to: Option<i32>,
+        #[command(flatten)]
+        flags: Flags,
+    },
+    /// Allow a node to join although the set has cluster.size members, or has removed it
+    #[command(after_help = "Examples:\n  pillion cluster add 3\n\nThen start the node with an empty data directory.")]
+    Add {
+        /// The node's node.id
+        node: i32,
+        #[command(flatten)]
+        flags: Flags,
+    },
+    /// Remove a follower from the set; its process then exits
+    #[command(after_help = "Examples:\n  pillion cluster remove 3")]
+    Remove {
+        /// The follower's node.id
+        node: i32,
+        #[command(flatten)]
+        flags: Flags,
+    },
+    /// Restore the set's row after PostgreSQL failed over or was restored, without waiting for lost members
+    #[command(after_help = "\
+Examples:
+  pillion cluster repair
+
+The set repairs its row by itself once every member responds. Use this command only if the missing
+members are stopped: records that only they have are lost.")]
+    Repair {
+        #[command(flatten)]
+        flags: Flags,
+    },
+    /// Make a member the leader although it is not in sync; the records that it lacks are lost
+    #[command(after_help = "\
+Examples:
+  pillion cluster elect 2 --unclean
+
+Use it only if every in-sync member is lost. If the member lacks published outbox events, its
+connector stops and explains how to continue.")]
+    Elect {
+        /// The member's node.id
+        node: i32,
+        /// Accept the loss of acknowledged records
+        #[arg(long = "unclean", required = true)]
+        _unclean: bool,
+        #[command(flatten)]
+        flags: Flags,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Flags {
+    #[command(flatten)]
+    replica_set: ReplicaSetFlags,
+    /// Print JSON
+    #[arg(short = 'J', long)]
+    json: bool,
+    #[command(flatten)]
+    configuration: ConfigurationFlags,
+}
+
+impl Arguments {
+    pub(super) fn execute(self) -> Result<()> {
+        let (flags, command, done, node) = match self.command {
+            Command::Status { flags } => return process::run(Kind::Tool, status(&flags)),
+            Command::Switchover { to, flags } => (flags, ReplicaSetCommand::Switchover { to }, "switched over to", to),
+            Command::Add { node, flags } => (flags, ReplicaSetCommand::Add { node_id: node }, "invited", Some(node)),
+            Command::Remove { node, flags } => {
+                (flags, ReplicaSetCommand::Remove { node_id: node }, "removed", Some(node))
+            }
+            Command::Repair { flags } => (flags, ReplicaSetCommand::Repair, "repaired", None),
+            Command::Elect { node, flags, .. } => {
+                (flags, ReplicaSetCommand::ElectUnclean { node_id: node }, "elected", Some(node))
+            }
+        };
+        process::run(Kind::Tool, async {
+            let admin = flags.connect().await?;
+            admin.execute(command).await?;
+            let (node, unnamed) = match command {
+                ReplicaSetCommand::Switchover { to: None } => {
+                    (admin.status().await.ok().and_then(|status| status.leader), "another member")
+                }
+                _ => (node, "the replica set's row"),
+            };
+            let mut stdout = io::stdout().lock();
+            match node {
+                _ if flags.json => {
+                    write_json(&mut stdout, &json!({ "done": done.trim_end_matches(" to"), "nodeId": node }))?
+                }
+                Some(node) => writeln!(stdout, "{done} node {node}")?,
+                None => writeln!(stdout, "{done} {unnamed}")?,
+            }
+            Ok(())
+        })
+    }
+}
+
+impl Flags {
+    async fn connect(&self) -> Result<ReplicaSetAdmin> {
+        let parts = Parts { broker: true, connector: false };
+        let configuration = self.configuration.read(parts, |layers| self.replica_set.add_to(layers))?;
+        let (url, config) = configuration.arbiter.zip(configuration.broker).context(
+            "no replica set is configured; pass --cluster postgresql://user:password@host:port/database, set \
+             PILLION_CLUSTER, or pass a member's file with --config. For any other cluster, use `pillion status`",
+        )?;
+        Ok(ReplicaSetAdmin::connect(&PostgresArbiter::new(url, &config), &config).await?)
+    }
+}
+
+async fn status(flags: &Flags) -> Result<()> {
+    let status = flags.connect().await?.status().await?;
+    let mut stdout = io::stdout().lock();
+    if flags.json {
+        return Ok(write_json(&mut stdout, &serde_json::to_value(&status)?)?);
+    }
+    let blocked = "blocked until a silent in-sync member returns or can be removed from the in-sync set";
+    let facts = [
+        ("Replica set", Some(format!("{}, as node {} sees it", status.name, status.node_id))),
+        ("Leader", Some(status.leader.map_or_else(|| "none".to_owned(), |node| format!("node {node}")))),
+        ("Epoch", Some(status.epoch.to_string())),
+        ("Preferred leader", status.preferred_leader.map(|node| format!("node {node}"))),
+        ("Unclean election", status.unclean_epoch.map(|epoch| format!("in epoch {epoch}"))),
+        ("min.insync.replicas", Some(status.min_in_sync_replicas.to_string())),
+        ("Commits", status.commits_blocked.then(|| blocked.to_owned())),
+        ("PostgreSQL", Some(status.arbiter_problem.clone().unwrap_or_else(|| "ok".to_owned()))),
+        ("Disk", status.log_failure.clone()),
+    ];
+    let facts: Vec<_> = facts.into_iter().filter_map(|(name, value)| Some(vec![name.to_owned(), value?])).collect();
+    write_columns(&mut stdout, &facts)?;
+    writeln!(stdout)?;
+    let mut table = Table::new([">NODE", "ROLE", "STATE", ">LAG", "PEER ADDRESS", "LISTENERS"]);
+    status.members.iter().for_each(|member| table.push(row(&status, member)));
+    Ok(table.write(&mut stdout)?)
+}
+
+fn row(status: &ReplicaSetStatus, member: &MemberStatus) -> [String; 6] {
+    let role = match member.node_id {
+        node if node == status.node_id => status.role.name(),
+        node if Some(node) == status.leader => "leader",
+        _ => "follower",
+    };
+    let state = match (member.is_in_sync, member.is_silent) {
+        (true, false) => "in sync",
+        (true, true) => "in sync, silent",
+        (false, false) => "catching up",
+        (false, true) => "silent",
+    };
+    let listeners: Vec<_> = member.listeners.iter().map(|(name, address)| format!("{name}://{address}")).collect();
+    let (node, lag) = (member.node_id.to_string(), or_dash(member.lag_records));
+    [node, role.to_owned(), state.to_owned(), lag, member.peer_address.clone(), listeners.join(",")]
+}
