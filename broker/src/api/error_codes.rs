@@ -49,6 +49,7 @@ impl From<&TopicChangeError> for ErrorCode {
             TopicChangeError::Collides { .. } | TopicChangeError::DiffersInCase { .. } => Self::InvalidTopicException,
             TopicChangeError::Unknown => Self::UnknownTopicOrPartition,
             TopicChangeError::Config(_) => Self::InvalidConfig,
+            TopicChangeError::Catalogue(error) if error.is_not_leader() => Self::NotController,
             TopicChangeError::Catalogue(_) | TopicChangeError::Log(_) | TopicChangeError::Io { .. } => {
                 Self::KafkaStorageError
             }
@@ -70,6 +71,7 @@ impl From<&SettingsChangeError> for ErrorCode {
             SettingsChangeError::Config(DynamicConfigError::Invalid(ConfigError::UnknownKey { .. })) => {
                 Self::InvalidConfig
             }
+            SettingsChangeError::Catalogue(error) if error.is_not_leader() => Self::NotController,
             SettingsChangeError::Catalogue(_) => Self::KafkaStorageError,
         }
     }

@@ -75,7 +75,11 @@ async fn elect(broker: &BrokerState, election_type: i8) -> Result<(), Refusal> {
     let Some(cluster) = &broker.cluster else { return not_needed("the only replica is already the leader") };
     let preferred = cluster.view().preferred_leader;
     let (command, unavailable) = match election_type {
-        PREFERRED if preferred.is_none() && is_leader(broker) => return not_needed("the first replica is the leader"),
+        PREFERRED if !is_leader(broker) => {
+            let message = "the replica set has no leader that can hand over. Check `pillion cluster status`";
+            return Err((ErrorCode::PreferredLeaderNotAvailable, message.to_owned()));
+        }
+        PREFERRED if preferred.is_none() => return not_needed("the first replica is the leader"),
         PREFERRED => (Command::Switchover { to: preferred }, ErrorCode::PreferredLeaderNotAvailable),
         _ => (Command::ElectUnclean, ErrorCode::EligibleLeadersNotAvailable),
     };

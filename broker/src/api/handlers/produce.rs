@@ -267,9 +267,10 @@ fn copies(call: &Call, topic: Option<&Topic>) -> Option<usize> {
     (copies > view.floor).then_some(copies)
 }
 
-fn respond(call: Call, (acks, timeout_ms): (i16, i32), mut response: ProduceResponse, appended: Vec<Awaited>) {
+fn respond(mut call: Call, (acks, timeout_ms): (i16, i32), mut response: ProduceResponse, appended: Vec<Awaited>) {
     let timeout = timeout(&call, timeout_ms);
-    if call.broker.cluster.is_some() && call.version() >= LEADERS_SINCE {
+    // A throttle time can be written only into a response that ends without tagged fields.
+    if call.broker.cluster.is_some() && call.version() >= LEADERS_SINCE && call.responder.throttle().is_none() {
         let (broker, listener) = (&call.broker, &call.session.listener);
         name_leader!(response, partition_responses, |result| is_misdirected(result.error_code), broker, listener);
     }

@@ -67,6 +67,8 @@ impl PartitionSlot {
         // The handler's limit on these holds for each batch here, not for the whole response.
         result.record_errors.truncate(1);
         result.record_errors.shrink_to_fit();
+        // The leader's address is not collected, so the client asks for metadata instead.
+        result.current_leader = Default::default();
         self.collector.0.lock().response.responses[self.topic].partition_responses[self.partition] = result;
         true
     }
