@@ -1,11 +1,14 @@
 //! Whole replica sets in one process: members on simulated disks, real sockets, and an arbiter in memory.
 
+mod acknowledgements;
 mod arbiter;
 mod bad_input;
 #[path = "../over_sockets/authentication/certificates.rs"]
 #[allow(dead_code, reason = "shared with the tests of authentication, which use the rest")]
 mod certificates;
+mod clients;
 mod disks;
+mod every_api;
 mod failover;
 #[path = "../groups_over_sockets/member.rs"]
 #[allow(dead_code, reason = "shared with the tests of groups, which use the rest")]

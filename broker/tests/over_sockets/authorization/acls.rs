@@ -1,9 +1,12 @@
 //! Managing ACLs, and the cases that the walk through the API table does not reach.
 
+use pillion_wire::messages::create_acls::AclCreation;
+use pillion_wire::messages::delete_acls::DeleteAclsFilter;
 use pillion_wire::messages::delete_topics::DeleteTopicState;
 use pillion_wire::messages::metadata::MetadataRequestTopic;
 use pillion_wire::messages::{
-    DeleteTopicsRequest, DescribeAclsRequest, FetchRequest, InitProducerIdRequest, MetadataRequest,
+    CreateAclsRequest, DeleteAclsRequest, DeleteTopicsRequest, DescribeAclsRequest, FetchRequest,
+    InitProducerIdRequest, MetadataRequest,
 };
 
 use super::*;

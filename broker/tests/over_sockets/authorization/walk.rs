@@ -9,13 +9,8 @@ use pillion_wire::messages::{ApiVersionsRequest, MetadataRequest};
 use pillion_wire::{Codec, Request};
 use uuid::Uuid;
 
-use super::{broker, cases, log_in, set_acls, set_quota};
+use super::{DENIALS, EXEMPT, broker, cases, denial, errors, log_in, numbers, set_acls, set_quota};
 use crate::support::{Client, TestBroker, create_topic, eventually};
-
-/// SaslHandshake, ApiVersions and SaslAuthenticate precede authentication.
-const EXEMPT: [i16; 3] = [17, 18, 36];
-/// The authorization errors of topics, groups, the cluster and transactional ids, whose resource types are 2 to 5.
-const DENIALS: [i64; 4] = [29, 30, 31, 53];
 
 pub(super) struct Walk {
     broker: TestBroker,
@@ -27,21 +22,6 @@ pub(super) struct Walk {
     covered: BTreeSet<(i16, i16)>,
     /// They are reported together, so that one run shows all of them.
     failures: Vec<String>,
-}
-
-/// The values of all fields of a response whose names end with `suffix`.
-fn numbers(response: &impl Debug, suffix: &str) -> Vec<i64> {
-    let text = format!("{response:?}");
-    let number = |rest: &str| rest.split([',', ' ']).next()?.parse().ok();
-    text.split(&format!("{suffix}: ")).skip(1).filter_map(number).collect()
-}
-
-fn errors(response: &impl Debug) -> Vec<i64> {
-    numbers(response, "error_code")
-}
-
-fn denial(acl: &AclCreation) -> i64 {
-    DENIALS[acl.resource_type as usize - 2]
 }
 
 impl Walk {
