@@ -23,7 +23,7 @@ mod tests;
 
 pub(crate) use client::{CallError, Endpoint, PeerClient};
 pub(crate) use error::PeerError;
-pub(crate) use fetcher::{CopyProgress, FetchEvent, FetchEvents, Fetcher, FetcherOptions};
+pub(crate) use fetcher::{CopyProgress, FetchEvent, Fetcher, FetcherOptions};
 pub(crate) use handshake::{Credentials, PeerId};
 pub(crate) use leader::Leader;
 pub(crate) use listener::{PeerService, Response, serve};

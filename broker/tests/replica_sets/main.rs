@@ -7,6 +7,7 @@ mod bad_input;
 #[allow(dead_code, reason = "shared with the tests of authentication, which use the rest")]
 mod certificates;
 mod clients;
+mod copying;
 mod disks;
 mod every_api;
 mod failover;

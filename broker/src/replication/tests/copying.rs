@@ -16,13 +16,11 @@ use crate::membership::{Follower, FollowerProgress};
 use crate::metadata::catalogue::{Catalogue, CatalogueRole, Topic};
 use crate::partition::sync::{DirtyBytes, SyncScheduler};
 use crate::partition::{
-    DeferredSyncs, FetchPosition, LeaderPhase, LogMemory, Partition, PartitionShared, ReplicaLog, ReplicationHub,
-    SpaceGuard,
+    DeferredSyncs, FetchPosition, LeaderPhase, LogMemory, Partition, PartitionShared, ReplicationHub, SpaceGuard,
 };
 use crate::replication::messages::{self, CATALOGUE, FETCH, Report, Update};
 use crate::state::{BrokerState, TopicSpec};
 use crate::storage::disk::{Disk, OpenFiles, SimulatedDisk};
-use crate::storage::log::ReadFrom;
 
 const EPOCH: i32 = 3;
 
@@ -61,16 +59,16 @@ impl Node {
         self.broker.topics.by_name(topic)?.partition(index).cloned()
     }
 
-    /// The bytes of a partition's batches.
+    /// A partition's only segment, without the preallocated zeroes. A follower serves no reads.
     fn content(&self, topic: &str, index: i32) -> Vec<u8> {
-        let (partition, mut content) = (self.partition(topic, index).unwrap(), Vec::new());
-        let mut offset = partition.offsets().log_start_offset;
-        while let Some(slice) = partition.read_for_follower(offset, 1, ReadFrom::Disk).unwrap() {
-            let mut batch = vec![0; slice.length];
-            slice.file.read_at(slice.position, &mut batch).unwrap();
-            offset = BatchHeader::verify(&batch).unwrap().next_offset();
-            content.append(&mut batch);
+        let path = self.broker.partition_directory(topic, index).join("00000000000000000000.log");
+        let mut content = self.disk.read_small(&path, 1 << 30).unwrap().unwrap();
+        let mut end = 0;
+        while let Ok(header) = BatchHeader::parse(&content[end..]) {
+            end += header.size();
         }
+        assert!(end > 0, "{topic}-{index} is empty");
+        content.truncate(end);
         content
     }
 }
