@@ -216,3 +216,19 @@ fn a_full_budget_refuses_new_members_and_partitions_but_keeps_the_group_working(
     assert_eq!(group.members.iter().map(|member| member.target.len()).sum::<usize>(), 4);
     assert!(!memory.stored.is_exceeded());
 }
+
+#[test]
+fn a_new_leader_forgets_the_offsets_of_topics_that_were_deleted_or_created_again() {
+    let (mut harness, cluster) = setup(1, |limits| limits.is_replicated = true);
+    let names = ["orders", "payments", "refunds"];
+    let mut commit = harness.commit_request("", -1, 0);
+    commit.offsets = names.map(|name| super::partition_offset(name, 0, 7, "")).into();
+    commit.offsets.iter_mut().for_each(|offset| offset.committed.topic_id = cluster.put(&offset.topic, 1));
+    harness.commit_with(commit);
+    cluster.delete("payments");
+    cluster.delete("refunds");
+    cluster.put("refunds", 1);
+    harness.restart();
+    let offsets = names.map(|name| harness.shard.committed(GROUP, name, 0).map(|committed| committed.offset));
+    assert_eq!(offsets, [Some(7), None, None]);
+}
