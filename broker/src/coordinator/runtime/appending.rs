@@ -100,7 +100,10 @@ impl<S: Shard> Hosted<S> {
                 Ok(_) | Err(_) => {
                     let outbox = state.give_up(taken, self.clock.now());
                     drop(state);
-                    if let Err(error) = written {
+                    // A leader that hands over refuses appends, which is no fault.
+                    if let Err(error) = written
+                        && !matches!(error, WriteError::Append(AppendError::NotLeader))
+                    {
                         let (topic, partition) = (self.partition.topic(), self.partition.index());
                         let source = std::error::Error::source(&error).map(ToString::to_string);
                         tracing::error!(%topic, partition, %error, source, "cannot write to a coordinator partition; reloading its state from the log");

@@ -140,7 +140,8 @@ impl Writing {
     fn one_done(&self, partition: &Partition, result: Result<(), AppendError>) {
         // A topic deleted meanwhile needs no marker.
         let failure = result.err().filter(|error| !matches!(error, AppendError::Deleted));
-        if let Some(error) = &failure {
+        // The next leader writes the markers that this one refuses while it hands over.
+        if let Some(error) = failure.as_ref().filter(|error| !matches!(error, AppendError::NotLeader)) {
             let (topic, partition) = (partition.topic(), partition.index());
             tracing::warn!(
                 transactional_id = %self.transactional_id, %topic, partition, %error,
