@@ -3,6 +3,9 @@
 //! Open: replay the catalogue or take over what Kafka left, begin a leader epoch if the last stop was not clean, and
 //! open every log. Close: sync and trim the logs, and leave the clean-stop marker.
 
+#[cfg(test)]
+mod tests;
+
 use std::io;
 use std::path::Path;
 use std::sync::atomic::Ordering;

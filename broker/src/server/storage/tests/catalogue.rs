@@ -118,7 +118,15 @@ fn a_follower_applies_settings_users_acls_and_quotas_and_writes_nothing() {
     assert_eq!((orders.config.retention_ms(), orders.config.retention_bytes()), (7_000, 123_456));
     assert_eq!(copy.group_configs.group_ids(), ["saga"]);
     assert_eq!(copy.authentication.credentials.users(), ["alice", "alice"]);
-    let any = AclFilter { resource_type: 1, pattern_type: 1, name: None, principal: None, host: None, operation: 1, permission: 1 };
+    let any = AclFilter {
+        resource_type: 1,
+        pattern_type: 1,
+        name: None,
+        principal: None,
+        host: None,
+        operation: 1,
+        permission: 1,
+    };
     assert_eq!((copied_acls.find(&any), copy.quotas.snapshot().len()), (vec![acl], 1));
 
     set_group(Vec::new());

@@ -26,7 +26,10 @@ fn alone<T>(disk: &SimulatedDisk, work: impl FnOnce(&BrokerState) -> T) -> Resul
 
 fn create_topic(state: &BrokerState) {
     let config = TopicConfig::inherited(&state.topic_defaults());
-    state.create_topics(vec![TopicSpec { name: "local".to_owned(), partitions: 1, config }]).remove(0).expect("creates");
+    state
+        .create_topics(vec![TopicSpec { name: "local".to_owned(), partitions: 1, config }])
+        .remove(0)
+        .expect("creates");
 }
 
 #[test]
@@ -38,7 +41,10 @@ fn an_empty_directory_takes_the_sets_cluster_id_and_keeps_it() {
     drop(directory);
     disk.crash(1);
     let mut directory = open_as_member(&disk);
-    assert_eq!((directory.is_member(), directory.cluster_id(), directory.directory_id()), (true, CLUSTER_ID, directory_id));
+    assert_eq!(
+        (directory.is_member(), directory.cluster_id(), directory.directory_id()),
+        (true, CLUSTER_ID, directory_id)
+    );
     let refusal = in_words(&directory.join("another", false).expect_err("a refusal"));
     assert!(refusal.contains(&format!("belongs to cluster {CLUSTER_ID}")), "{refusal}");
 }

@@ -122,7 +122,8 @@ pub(super) struct Link<'a> {
 impl Link<'_> {
     /// Fetches the first partition of a topic once. Returns whether the follower's log has changed.
     pub(super) fn fetch(&self, topic_id: Uuid) -> Result<bool, ReplicaError> {
-        let [source, copy] = [self.leader, self.follower].map(|node| node.state.replica_log(topic_id, 0).expect("a log"));
+        let [source, copy] =
+            [self.leader, self.follower].map(|node| node.state.replica_log(topic_id, 0).expect("a log"));
         let write_checkpoints = || self.follower.state.write_checkpoints().map_err(std::io::Error::other);
         let own = copy.positions()?;
         let (offset, last_epoch, log_start_offset) = (own.log_end_offset, own.latest_epoch, own.log_start_offset);
