@@ -45,7 +45,7 @@ fn a_leader_whose_disk_is_nearly_full_hands_over() {
         let is_refused = || set.try_produce(node, crate::support::batch(&["before"])).is_none_or(|(code, _)| code != 0);
         set.wait_for("a refusal", || is_refused().then_some(()));
     };
-    hands_over(&[("log.min.free.bytes", "16777216")], fill, |_, _, ()| {});
+    hands_over(&[("log.min.free.bytes", "16777216")], fill, |set, node, ()| set.disk(node).set_capacity(1 << 40));
 }
 
 /// Checks that a stopped follower's damage is never served, and is replaced by a new copy.

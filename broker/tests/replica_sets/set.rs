@@ -25,7 +25,7 @@ pub(crate) const TOPIC: &str = "orders";
 /// The threads' name marks their log lines, which a failed test shows.
 fn runtime(name: &str) -> Runtime {
     let logs = tracing_subscriber::fmt().with_max_level(tracing::Level::DEBUG).with_thread_names(true);
-    let _ = logs.with_target(false).with_test_writer().try_init();
+    let _ = logs.with_ansi(false).with_target(false).with_test_writer().try_init();
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     runtime.worker_threads(2).thread_name(name).enable_all().build().expect("a runtime can be made")
 }
