@@ -6,8 +6,14 @@
 /// `shown` in the page, `printed` by the command.
 pub(crate) fn is_as_shown(shown: &[String], printed: &str) -> bool {
     let shown: Vec<String> = shown.iter().map(|line| stable(line)).filter(|line| !line.is_empty()).collect();
-    let printed: Vec<String> = printed.lines().map(stable).filter(|line| !line.is_empty()).collect();
+    let printed: Vec<String> =
+        printed.lines().filter(|line| !is_wait_notice(line)).map(stable).filter(|line| !line.is_empty()).collect();
     lines_match(&shown, &printed)
+}
+
+/// `--wait` prints these only if it has to wait, which depends on timing.
+fn is_wait_notice(line: &str) -> bool {
+    line.starts_with("Waiting for ") && line.ends_with("...")
 }
 
 fn lines_match(shown: &[String], printed: &[String]) -> bool {
@@ -79,6 +85,7 @@ fn what_is_stable_is_held_and_what_is_not_is_let_pass() {
     for (shown, printed, is_same) in [
         ("ready", "ready\n", true),
         ("ready", "not ready\n", false),
+        ("ready", "Waiting for topic orders to be created...\nready\n", true),
         ("ready", "ready\nmore\n", false),
         ("ready\n…", "ready\nmore\nand more\n", true),
         ("…\nlast", "first\nsecond\nlast\n", true),
