@@ -26,7 +26,7 @@ mod tests;
 
 pub use arbiter::{Arbiter, ArbiterError, ArbiterFuture, ArbiterReading, ArbiterRow, ArbiterServer, SwapOutcome};
 pub(crate) use command::{Command, CommandError};
-pub(crate) use event::{Action, Event, Follower, FollowerProgress, Refusal, Settings};
+pub(crate) use event::{Action, Event, Follower, FollowerProgress, Settings};
 pub(crate) use machine::Machine;
 pub(crate) use row::{Address, Member, NodeId, Row, Saved, Secret};
 pub(crate) use status::{ArbiterState, Role, Status, View};

@@ -21,7 +21,7 @@ mod messages;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use client::{CallError, Endpoint, PeerClient};
+pub(crate) use client::{Endpoint, PeerClient};
 pub(crate) use error::PeerError;
 pub(crate) use fetcher::{CopyProgress, FetchEvent, Fetcher, FetcherOptions};
 pub(crate) use handshake::{Credentials, PeerId};

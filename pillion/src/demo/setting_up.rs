@@ -241,6 +241,7 @@ fn configuration(data: &Path, listen: &str, outboxes: &[(&str, &str)]) -> Result
     let configuration = Configuration {
         fixed: Default::default(),
         broker: Some(broker),
+        arbiter: None,
         connector: None,
         named_connectors,
         is_bootstrap_given: false,

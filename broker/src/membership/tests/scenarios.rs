@@ -4,6 +4,7 @@ use uuid::Uuid;
 
 use super::model::Input;
 use super::simulation::Simulation;
+use crate::membership::event::Refusal;
 use crate::membership::*;
 
 fn formed(size: usize, floor: usize) -> Simulation {

@@ -7,6 +7,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::*;
+use crate::replication::client::CallError;
 use crate::replication::connection::Connection;
 use crate::replication::messages::REQUEST_BYTES_MAX;
 
