@@ -128,7 +128,8 @@ async fn run_part(content: &Content, stage: &mut Stage) -> Result<usize> {
             let Way::ToTheEnd(last) = way else { bail!("a `console` runs to its end, or not at all") };
             for (index, (command, shown)) in session.iter().enumerate() {
                 let code = if index + 1 == session.len() { *last } else { 0 };
-                let printed = expect(stage, command, None, code).await?;
+                // Some warnings are logged only if a step is slow.
+                let printed = expect(stage, &format!("export PILLION_LOG=error\n{command}"), None, code).await?;
                 ensure!(
                     output::is_as_shown(shown, &printed),
                     "{command}\nprints, other than the page shows,\n{printed}"
