@@ -4,7 +4,6 @@ pub(crate) mod connection;
 pub(crate) mod dispatch;
 mod error_codes;
 mod features;
-pub(crate) mod forwarding;
 mod handlers;
 pub(crate) mod network;
 mod replica_set;

@@ -3,6 +3,7 @@
 //! The table gives each API's key, its advertised and served versions, its route in a replica set, and its handler.
 //! Handlers authorize the resources that a request names, and a test requires that of every API in the table.
 
+pub(crate) mod forwarding;
 mod resources;
 
 use std::future::Future;
@@ -17,10 +18,10 @@ use pillion_wire::{DecodeError, Message, Reader, messages};
 use thiserror::Error;
 use tokio::time::Instant;
 
+use crate::api::handlers;
 use crate::api::network::session::Session;
 use crate::api::network::throttle::Throttle;
 use crate::api::network::{Frame, MemoryShare, Responder};
-use crate::api::{forwarding, handlers};
 use crate::config::MemoryBudget;
 use crate::security::{Access, Denied, Operation, Resource};
 use crate::state::BrokerState;

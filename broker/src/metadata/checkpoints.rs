@@ -16,13 +16,11 @@ use crate::partition::PartitionCheckpoint;
 use crate::storage::disk::{Disk, is_out_of_space};
 use crate::storage::log::Opening;
 use crate::storage::log::format::offset_checkpoint;
-use crate::storage::names::RECOVERY_POINTS;
+use crate::storage::names::{HIGH_WATERMARKS, RECOVERY_POINTS};
 
 const CLEANED: &str = "cleaner-offset-checkpoint";
 /// The file of log starts.
 pub(crate) const LOG_STARTS: &str = "log-start-offset-checkpoint";
-/// The file of high watermarks, which only a member of a replica set reads and writes.
-pub(crate) const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
 /// Those of a single node.
 #[cfg(test)]
 pub(crate) const CHECKPOINTS: [&str; 3] = [RECOVERY_POINTS, CLEANED, LOG_STARTS];

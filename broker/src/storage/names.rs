@@ -9,6 +9,8 @@ pub(crate) const TOPIC_NAME_BYTES_MAX: usize = 249;
 pub(crate) const CATALOGUE_DIRECTORY: &str = "__pillion_catalogue-0";
 /// The file of recovery points.
 pub(crate) const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
+/// The file of high watermarks, which only a member of a replica set reads and writes.
+pub(crate) const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
 /// The journal of small appends.
 pub(crate) const JOURNAL: &str = "pillion.journal";
 /// A replica set member's record of how much of the catalogue is in effect.

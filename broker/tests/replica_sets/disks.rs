@@ -34,7 +34,8 @@ fn a_leader_whose_writes_fail_hands_over() {
 
 #[test]
 fn a_leader_whose_disk_hangs_hands_over() {
-    hands_over(&[], |set, node| set.disk(node).hold_syncs_of(DATA), |_, _, held| held.release());
+    let settings = [("replica.lag.time.max.ms", "4000")];
+    hands_over(&settings, |set, node| set.disk(node).hold_syncs_of(DATA), |_, _, held| held.release());
 }
 
 #[test]

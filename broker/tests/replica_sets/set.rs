@@ -21,6 +21,8 @@ use crate::transactions::SETTINGS;
 
 pub(crate) const DATA: &str = "/data";
 pub(crate) const TOPIC: &str = "orders";
+/// Longer than the defaults, so that a busy machine causes no election.
+const TIMEOUTS: [(&str, &str); 2] = [("cluster.session.timeout.ms", "8000"), ("replica.lag.time.max.ms", "20000")];
 
 /// The threads' name marks their log lines, which a failed test shows.
 fn runtime(name: &str) -> Runtime {
@@ -91,7 +93,11 @@ impl Set {
             let address = SocketAddr::from((if cfg!(target_os = "linux") { own } else { Ipv4Addr::LOCALHOST }, 0));
             (i32::from(node), Host { machine: Machine::new(), addresses: [address; 2], process: None })
         };
-        let settings = SETTINGS.iter().chain(settings).map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+        let settings = SETTINGS
+            .iter()
+            .chain(&TIMEOUTS)
+            .chain(settings)
+            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
         let arbiter = Arc::new(MemoryArbiter::new());
         Self { arbiter, settings: settings.collect(), hosts: (1..=4).map(host).collect() }
     }

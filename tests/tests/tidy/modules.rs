@@ -52,7 +52,7 @@ const ORDERS: &[Order] = &[
     },
     Order {
         folder: "broker/src/api/",
-        modules: &["connection", "dispatch", "handlers", "error_codes", "features", "network"],
+        modules: &["connection", "dispatch", "handlers", "replica_set", "error_codes", "features", "network"],
     },
     Order { folder: "broker/src/coordinator/", modules: &["share", "transactions", "groups", "runtime"] },
     Order { folder: "broker/src/metadata/", modules: &["checkpoints", "catalogue"] },

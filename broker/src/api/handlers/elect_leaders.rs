@@ -9,8 +9,8 @@ use pillion_wire::messages::{ElectLeadersRequest, ElectLeadersResponse};
 
 use super::config_resources::{Refusal, coded};
 use super::waiting;
+use crate::api::dispatch::forwarding::{self, WRITE_TIMEOUT};
 use crate::api::dispatch::{Call, Flow};
-use crate::api::forwarding::{self, WRITE_TIMEOUT};
 use crate::api::replica_set::is_leader;
 use crate::membership::{Command, CommandError};
 use crate::metadata::catalogue::TopicsSnapshot;

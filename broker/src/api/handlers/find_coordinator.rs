@@ -10,8 +10,8 @@ use pillion_wire::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 
 use super::topology::{Node, Topology};
 use super::{blocking, waiting};
+use crate::api::dispatch::forwarding::{self, SHORT_TIMEOUT};
 use crate::api::dispatch::{Call, Flow};
-use crate::api::forwarding::{self, SHORT_TIMEOUT};
 use crate::api::replica_set::is_leader;
 use crate::coordinator::groups::coordinator::OFFSETS_TOPIC;
 use crate::coordinator::transactions::coordinator::TRANSACTIONS_TOPIC;

@@ -14,8 +14,8 @@ use super::config_resources::{
     null_value, once, resource_of, times_named,
 };
 use super::{blocking, broker_loggers};
+use crate::api::dispatch::forwarding;
 use crate::api::dispatch::{Call, Flow};
-use crate::api::forwarding;
 use crate::config::Scope;
 use crate::config::topic::ConfigChange;
 use crate::security::Operation;

@@ -10,8 +10,8 @@ use pillion_wire::ErrorCode;
 use pillion_wire::messages::{InitProducerIdRequest, InitProducerIdResponse};
 
 use super::{blocking, fenced_since, waiting};
+use crate::api::dispatch::forwarding::{self, SHORT_TIMEOUT};
 use crate::api::dispatch::{Call, Flow};
-use crate::api::forwarding::{self, SHORT_TIMEOUT};
 use crate::api::network::Responder;
 use crate::api::replica_set::{commits_blocked, is_leader, writable};
 use crate::coordinator::transactions::action::Answer;

@@ -10,9 +10,8 @@ use bytes::Bytes;
 
 use super::store::{self, Change, Entries, Store};
 use super::{CatalogueError, Counters, LEADER_EPOCH_KEY, PRODUCER_IDS_KEY, TOPIC_PREFIX};
-use crate::metadata::checkpoints::HIGH_WATERMARKS;
 use crate::storage::log::LogError;
-use crate::storage::names::APPLIED_CATALOGUE;
+use crate::storage::names::{APPLIED_CATALOGUE, HIGH_WATERMARKS};
 
 const OFFSET_KEY: &str = "applied-offset";
 const FILE_BYTES_MAX: usize = 256 << 20;

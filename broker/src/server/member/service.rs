@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use super::handle::{Input, Shared};
-use crate::api::forwarding;
+use crate::api::dispatch::forwarding;
 use crate::membership::{Command, Status};
 use crate::replication::{Credentials, Leader, PeerId, PeerService, RequestKind, Response};
 use crate::state::cluster::ForwardError;

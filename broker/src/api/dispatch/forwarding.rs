@@ -9,12 +9,12 @@ use pillion_wire::frame::{RequestHeader, encode_body};
 use pillion_wire::{Message, Reader};
 use tokio::time::{Instant, sleep, timeout};
 
-use super::dispatch::{self, APIS, Api, Call, Flow, RequestResources, Route};
-use super::handlers::waiting;
-use super::network::Responder;
-use super::network::listener::Listener;
-use super::network::session::{ConnectionId, Session};
-use super::replica_set::{commits_blocked, is_leader};
+use super::{APIS, Api, Call, Flow, RequestResources, Route, dispatch_forwarded};
+use crate::api::handlers::waiting;
+use crate::api::network::Responder;
+use crate::api::network::listener::Listener;
+use crate::api::network::session::{ConnectionId, Session};
+use crate::api::replica_set::{commits_blocked, is_leader};
 use crate::security::Principal;
 use crate::state::BrokerState;
 use crate::state::cluster::ForwardError;
@@ -23,9 +23,9 @@ use crate::state::cluster::ForwardError;
 const LEADER_WAIT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The time for which a write waits for its response. It is the clients' default request timeout.
-pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+pub(in crate::api) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 /// The same for the requests that clients repeat by themselves, which hold up their connections meanwhile.
-pub(super) const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
+pub(in crate::api) const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A client's request, with the identity of its connection.
 #[derive(Debug, Clone, PartialEq, Message)]
@@ -49,7 +49,7 @@ struct Envelope {
 /// The leader's reply to an [`Envelope`] that it has accepted.
 #[derive(Debug, Clone, PartialEq, Message)]
 #[message(versions = "0", flexible = "0+")]
-pub(super) struct Reply {
+pub(in crate::api) struct Reply {
     throttle_time_ms: i32,
     /// The response with its length. If it is empty, the client's connection is closed.
     frame: Bytes,
@@ -57,7 +57,7 @@ pub(super) struct Reply {
 
 impl Reply {
     /// Sends the leader's response to the client.
-    pub(super) fn relay(self, responder: Responder) {
+    pub(in crate::api) fn relay(self, responder: Responder) {
         let delay = Duration::from_millis(u64::try_from(self.throttle_time_ms).unwrap_or(0));
         if self.frame.is_empty() { responder.close() } else { responder.relay(self.frame, delay) }
     }
@@ -67,7 +67,7 @@ impl Reply {
 ///
 /// If no leader can commit it in time, or its outcome is unknown, the connection is closed. Java's `Admin` retries every
 /// request after that, whereas it retries NOT_CONTROLLER only for some, and REQUEST_TIMED_OUT for none.
-pub(super) fn write(call: Call) -> Flow {
+pub(in crate::api) fn write(call: Call) -> Flow {
     waiting(async move {
         let deadline = Instant::now() + LEADER_WAIT;
         let is_wanted = |call: &Call| !has_term_ended(&call.broker) && !call.responder.is_closed();
@@ -92,7 +92,7 @@ pub(super) fn write(call: Call) -> Flow {
 ///
 /// # Errors
 /// [`ForwardError`], also when `time` is over or the term ends.
-pub(super) async fn attempt(call: &Call, time: Duration) -> Result<Reply, ForwardError> {
+pub(in crate::api) async fn attempt(call: &Call, time: Duration) -> Result<Reply, ForwardError> {
     let cluster = call.broker.cluster.as_ref().filter(|_| call.may_forward()).ok_or(ForwardError::NotSent)?;
     let Session { principal, peer, listener, .. } = &call.session;
     let envelope = Envelope {
@@ -165,7 +165,7 @@ async fn call_handler(
     let session = Session { id: ConnectionId::next(), listener, peer, principal };
     let header = RequestHeader { api_key, api_version, correlation_id, client_id };
     let (responder, response) = Responder::for_peer(correlation_id, api_version);
-    let flow = dispatch::dispatch_forwarded(broker, resources, session, (api, header, body), responder)?;
+    let flow = dispatch_forwarded(broker, resources, session, (api, header, body), responder)?;
     if let Flow::Wait(work) = flow {
         work.await;
     }
