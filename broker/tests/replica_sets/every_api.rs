@@ -2,9 +2,6 @@
 
 #[path = "../over_sockets/authorization/cases.rs"]
 mod cases;
-#[path = "../over_sockets/authorization/grants.rs"]
-#[allow(dead_code, reason = "shared with the tests of authorization, which use the rest")]
-mod grants;
 mod walk;
 
-use grants::*;
+use crate::grants::*;

@@ -11,6 +11,9 @@ mod copying;
 mod disks;
 mod every_api;
 mod failover;
+#[path = "../over_sockets/authorization/grants.rs"]
+#[allow(dead_code, reason = "shared with the tests of authorization, which use the rest")]
+mod grants;
 #[path = "../groups_over_sockets/member.rs"]
 #[allow(dead_code, reason = "shared with the tests of groups, which use the rest")]
 mod groups;
@@ -20,9 +23,13 @@ mod machine;
 mod membership;
 mod power_cuts;
 mod set;
+#[path = "../groups_over_sockets/share/consumer.rs"]
+#[allow(dead_code, reason = "shared with the tests of share groups, which use the rest")]
+mod share;
 #[path = "../over_sockets/support/mod.rs"]
 #[allow(dead_code, unused_imports, reason = "shared with the other tests over sockets, which use the rest")]
 mod support;
+mod surviving_state;
 #[path = "../transactions_over_sockets/producer.rs"]
 #[allow(dead_code, reason = "shared with the tests of transactions, which use the rest")]
 mod transactions;

@@ -105,7 +105,11 @@ pub(super) struct Consumer {
 
 impl Consumer {
     pub(super) fn join(broker: &TestBroker, member_id: &str, topic_id: Uuid) -> Self {
-        let mut consumer = Self { client: broker.client(), member_id: member_id.to_owned(), topic_id, epoch: 0 };
+        Self::join_on(broker.client(), member_id, topic_id)
+    }
+
+    pub(super) fn join_on(client: Client, member_id: &str, topic_id: Uuid) -> Self {
+        let mut consumer = Self { client, member_id: member_id.to_owned(), topic_id, epoch: 0 };
         consumer.client.call(&FindCoordinatorRequest { key: GROUP.into(), ..Default::default() }, 3);
         eventually("joining", || consumer.heartbeat(0) == 0);
         consumer
