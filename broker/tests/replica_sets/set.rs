@@ -226,7 +226,10 @@ impl Set {
         let agrees = |node: i32, leader: i32| {
             let status = self.status(node);
             let in_sync = status.members.iter().filter(|member| member.is_in_sync && !member.is_silent);
+            // A silent member is still awaited. It leaves the in-sync set unless the floor needs it.
+            let awaited = status.members.iter().filter(|member| member.is_in_sync).count();
             status.leader == Some(leader)
+                && awaited <= nodes.len().max(status.min_in_sync_replicas)
                 && in_sync.map(|member| member.node_id).eq(nodes.iter().copied())
                 && status.arbiter_problem.is_none()
                 && self.observer(node).unready().is_empty()
