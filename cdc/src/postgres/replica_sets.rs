@@ -28,9 +28,10 @@ const CREATE: &str = "DO $$ DECLARE reader text; BEGIN
     EXCEPTION WHEN duplicate_table OR duplicate_object OR unique_violation THEN NULL;
     END $$";
 
-/// The server's system identifier, and its timeline or NULL if it accepts no writes. A WAL file's name begins with the
-/// timeline; the control file has a new one only after the next checkpoint.
-const SERVER: &str = "(SELECT system_identifier AS system_id,
+/// [`ServerHistory`], with a NULL timeline if the server accepts no writes. A WAL file's name begins with the timeline; the
+/// control file has a new one only after the next checkpoint.
+const SERVER: &str = "(SELECT
+    system_identifier # (SELECT oid::int8 FROM pg_database WHERE datname = current_database()) AS system_id,
     CASE WHEN NOT pg_is_in_recovery() AND current_setting('transaction_read_only') = 'off'
         THEN ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int8 END AS timeline
     FROM pg_control_system()) server";
@@ -38,10 +39,18 @@ const SERVER: &str = "(SELECT system_identifier AS system_id,
 /// A server does not notice that the client of a waiting statement has left, so such statements would pile up.
 const LOCK_TIMEOUT: &str = "set_config('lock_timeout', '2s', true)";
 
-/// A PostgreSQL server and its history.
+/// Makes the commit of the current transaction synchronous, and lets the warning about a cancelled wait through.
+const SYNCHRONOUS: &str =
+    "set_config('synchronous_commit', 'on', true) || set_config('client_min_messages', 'warning', true)";
+
+const PRIVILEGES: &str = "The role in --cluster needs CREATE on the schema public until pillion_replica_sets exists; \
+    SELECT, INSERT and UPDATE on that table; and EXECUTE on pg_control_system()";
+
+/// A PostgreSQL database and its history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ServerHistory {
-    /// The system identifier, which a server shares with its physical replicas and backups.
+    /// The server's system identifier combined with the database's OID. Physical replicas and backups have the same.
+    /// Another database of the server does not, or members that name different ones could each elect a leader.
     pub system_id: i64,
     /// The timeline, which every promotion and point-in-time recovery raises.
     pub timeline: u32,
@@ -67,12 +76,15 @@ pub struct ReplicaSetTableError(String);
 pub struct ReplicaSetTable {
     url: PostgresUrl,
     name: String,
+    awaits_standbys: bool,
     connection: Mutex<Connection>,
 }
 
 #[derive(Default)]
 struct Connection {
     idle: Option<Control>,
+    /// The last row that the synchronous standbys are known to have.
+    replicated: Option<ReplicaSetRow>,
     /// An attempt outlives the call that began it. Otherwise a first host that does not respond would use up every
     /// call's deadline, and the next host would never be tried.
     attempt: Option<AbortOnDropHandle<Result<Control, ControlError>>>,
@@ -81,7 +93,30 @@ struct Connection {
 impl ReplicaSetTable {
     /// The row of the set `name`. Nothing is connected or created yet.
     pub fn new(url: PostgresUrl, name: &str) -> ReplicaSetTable {
-        ReplicaSetTable { url, name: name.to_owned(), connection: Mutex::default() }
+        ReplicaSetTable { url, name: name.to_owned(), awaits_standbys: false, connection: Mutex::default() }
+    }
+
+    /// Makes [`read`](Self::read) return a row only once the synchronous standbys have it. A swap becomes visible without
+    /// them if its wait is cancelled or the server restarts, and a failover would then undo it.
+    #[must_use]
+    pub fn awaiting_standbys(self) -> ReplicaSetTable {
+        ReplicaSetTable { awaits_standbys: true, ..self }
+    }
+
+    /// Checks that the role may create or write the row, without changing anything.
+    ///
+    /// # Errors
+    /// When it may not, or the server cannot be reached.
+    pub async fn check_privileges(&self) -> Result<(), ReplicaSetTableError> {
+        let query = format!(
+            "SELECT coalesce(has_table_privilege(id, 'INSERT') AND has_table_privilege(id, 'UPDATE'),
+                has_schema_privilege('public', 'CREATE')) FROM to_regclass('public.{REPLICA_SET_TABLE}') id"
+        );
+        let rows = ask(self.take_connection().await?.client(), &query).await.map_err(|error| self.explain(&error))?;
+        match rows.first().and_then(|row| row.get(0)) {
+            Some("t") => Ok(()),
+            _ => Err(ReplicaSetTableError(format!("the replica set's row cannot be written. {PRIVILEGES}"))),
+        }
     }
 
     /// Reads the row together with the identity of the server. A missing table counts as a missing row.
@@ -116,7 +151,16 @@ impl ReplicaSetTable {
             stored().ok_or_else(|| ReplicaSetTableError(reason.to_owned()))
         });
         let stored = stored.transpose()?;
-        self.connection.lock().await.idle = Some(control);
+        if self.awaits_standbys && stored.is_some() && self.connection.lock().await.replicated != stored {
+            // Locking the row writes WAL, so this commit waits for the standbys to have everything before it.
+            let barrier = format!(
+                "SELECT {LOCK_TIMEOUT}, {SYNCHRONOUS};
+                 SELECT FROM public.{REPLICA_SET_TABLE} WHERE name = {} FOR NO KEY UPDATE",
+                literal(&self.name)
+            );
+            ask(control.client(), &barrier).await.map_err(|error| self.explain(&error))?;
+        }
+        self.release(control, stored.as_ref()).await?;
         Ok((server, stored))
     }
 
@@ -131,7 +175,7 @@ impl ReplicaSetTable {
         // These settings last until the statement's own transaction has committed.
         let condition = format!(
             "FROM {SERVER} WHERE server.system_id = {system_id} AND server.timeline = {timeline}
-             AND {LOCK_TIMEOUT} || set_config('synchronous_commit', 'on', true) IS NOT NULL"
+             AND {LOCK_TIMEOUT} || {SYNCHRONOUS} IS NOT NULL"
         );
         let statement = match expected_version {
             Some(expected) => format!(
@@ -154,8 +198,19 @@ impl ReplicaSetTable {
         // With a stricter default isolation level, this is how the loser of a race is told.
         let is_written = !has_state(&swapped, &SqlState::T_R_SERIALIZATION_FAILURE)
             && swapped.map_err(|error| self.explain(&error))? == 1;
-        self.connection.lock().await.idle = Some(control);
+        self.release(control, is_written.then_some(row)).await?;
         Ok(is_written)
+    }
+
+    /// Keeps the connection of a call that has written or read `row`, unless its commit skipped the standbys.
+    async fn release(&self, control: Control, row: Option<&ReplicaSetRow>) -> Result<(), ReplicaSetTableError> {
+        if control.has_unreplicated_commit() {
+            let reason = "the wait for a synchronous standby was cancelled. Check synchronous_standby_names";
+            return Err(ReplicaSetTableError(reason.to_owned()));
+        }
+        let mut connection = self.connection.lock().await;
+        (connection.idle, connection.replicated) = (Some(control), row.cloned());
+        Ok(())
     }
 
     /// The caller returns the connection only after a success, so one that hangs or leads to a standby is closed.
@@ -177,11 +232,9 @@ impl ReplicaSetTable {
         let refusal = if let ControlError::Query(error) = error { error.as_db_error() } else { None };
         // Only the message is used, because an error's detail may quote the row.
         ReplicaSetTableError(match refusal {
-            Some(refusal) if *refusal.code() == SqlState::INSUFFICIENT_PRIVILEGE => format!(
-                "{}. The role in --cluster needs CREATE on the schema public until {REPLICA_SET_TABLE} exists; SELECT, \
-                 INSERT and UPDATE on that table; and EXECUTE on pg_control_system()",
-                refusal.message()
-            ),
+            Some(refusal) if *refusal.code() == SqlState::INSUFFICIENT_PRIVILEGE => {
+                format!("{}. {PRIVILEGES}", refusal.message())
+            }
             Some(refusal) => refusal.message().to_owned(),
             None => causes::text(error)
                 .replace(&self.url.to_string(), "the database")

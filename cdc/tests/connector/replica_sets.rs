@@ -6,7 +6,7 @@ use anyhow::{Context, Result};
 use pillion_cdc::{
     Connector, ConnectorConfig, ReplicaSetRow, ReplicaSetTable, ServerHistory, SourceMode, State, Status,
 };
-use pillion_test_postgres::Server;
+use pillion_test_postgres::{PgBouncer, Server};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -60,6 +60,8 @@ async fn one_of_several_swaps_wins_and_survives_a_crash() -> Result<()> {
         assert!(!table(&server.url(), "other").swap(None, &row(1, other)).await?);
     }
     assert!(table(&server.url(), "other").read().await?.1.is_none());
+    let other_database = table(&format!("postgresql://postgres@127.0.0.1:{}/template1", server.port()), "it's");
+    assert_ne!(other_database.read().await?.0.system_id, history.system_id);
 
     assert!(members[0].swap(expected, &row(100, history)).await?);
     server.stop_immediately().await?;
@@ -82,8 +84,11 @@ async fn an_ordinary_role_creates_the_table_and_no_other_role_or_log_sees_the_se
     let history = member.read().await?.0;
     let refusal = member.swap(None, &row(1, history)).await.unwrap_err().to_string();
     assert!(refusal.contains("needs CREATE on the schema public"), "{refusal}");
+    assert!(member.check_privileges().await.is_err());
     client.batch_execute("grant create on schema public to member").await?;
+    member.check_privileges().await?;
     assert!(member.swap(None, &row(1, history)).await?);
+    member.check_privileges().await?;
     let may_read = "select has_table_privilege('a reader', 'pillion_replica_sets', 'select')";
     assert!(!client.query_one(may_read, &[]).await?.get::<_, bool>(0));
 
@@ -121,6 +126,44 @@ async fn a_standby_is_refused_until_it_is_promoted_and_a_silent_host_is_skipped(
     assert!(stored == Some(row(1, old)));
     assert!(!member.swap(Some(1), &row(2, old)).await?);
     assert!(member.swap(Some(1), &row(2, new)).await?);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_row_that_the_synchronous_standby_lacks_is_neither_written_nor_read() -> Result<()> {
+    let server = Server::start_with(&["synchronous_standby_names=missing", "synchronous_commit=local"]).await?;
+    let (client, member) = (server.connect().await?, table(&server.url(), "pillion").awaiting_standbys());
+    let history = member.read().await?.0;
+    let cancel_waits = async || {
+        let mut interval = tokio::time::interval(Duration::from_millis(20));
+        let cancel = "select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep'";
+        while client.query(cancel, &[]).await.unwrap().is_empty() {
+            interval.tick().await;
+        }
+    };
+    let calls = async {
+        let first = row(1, history);
+        let (swapped, ()) = tokio::join!(member.swap(None, &first), cancel_waits());
+        let (read, ()) = tokio::join!(member.read(), cancel_waits());
+        [swapped.err(), read.err()]
+    };
+    for error in timeout(Duration::from_secs(60), calls).await? {
+        assert!(error.context("no standby has the row")?.to_string().contains("synchronous standby"));
+    }
+    let _standby = server.standby("missing", &[]).await?;
+    assert!(eventually_read(&member).await.1 == Some(row(1, history)));
+    Ok(())
+}
+
+#[tokio::test]
+async fn the_row_is_swapped_through_a_connection_pooler() -> Result<()> {
+    let server = Server::start().await?;
+    let pooler = PgBouncer::start(&server).await?;
+    let member = table(&pooler.url(), "pillion").awaiting_standbys();
+    let history = member.read().await?.0;
+    assert!(member.swap(None, &row(1, history)).await? && member.swap(Some(1), &row(2, history)).await?);
+    assert!(!member.swap(Some(1), &row(3, history)).await?);
+    assert!(member.read().await?.1 == Some(row(2, history)));
     Ok(())
 }
 

@@ -2,13 +2,17 @@
 
 mod selection;
 
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use futures_util::future::BoxFuture;
 use pillion_trace_context::causes;
 use thiserror::Error;
 use tokio::task::JoinHandle;
 use tokio_postgres::error::{DbError, SqlState};
 use tokio_postgres::tls::MakeTlsConnect;
-use tokio_postgres::{NoTls, SimpleQueryMessage, SimpleQueryRow, Socket};
+use tokio_postgres::{AsyncMessage, NoTls, SimpleQueryMessage, SimpleQueryRow, Socket};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::lsn::Lsn;
@@ -25,6 +29,7 @@ pub(crate) struct Control {
     client: Client,
     url: PostgresUrl,
     task: JoinHandle<()>,
+    has_unreplicated_commit: Arc<AtomicBool>,
 }
 
 /// The database cannot be asked.
@@ -94,14 +99,13 @@ impl Control {
 
     /// Connects to one address and checks the server's version.
     async fn open(url: &PostgresUrl) -> Result<(Control, ServerState), ControlError> {
-        let (client, task) = if url.tls().mode() == TlsMode::Disable || url.is_unix_socket() {
+        let control = if url.tls().mode() == TlsMode::Disable || url.is_unix_socket() {
             open(url, NoTls).await?
         } else {
             let tls = url.tls().client_config();
             let tls = tls.map_err(|error| ControlError::Tls { url: url.to_string(), reason: causes::text(&error) })?;
             open(url, MakeRustlsConnect::new(tls)).await?
         };
-        let control = Control { client, url: url.clone(), task };
         let query = "select current_setting('server_version_num'), pg_is_in_recovery(), \
             current_setting('transaction_read_only') = 'on'";
         let row = control.client.query_one(query, &[]).await?;
@@ -125,6 +129,11 @@ impl Control {
         &self.client
     }
 
+    /// Whether a commit's wait for a synchronous standby was cancelled. PostgreSQL then reports success, with a warning.
+    pub(crate) fn has_unreplicated_commit(&self) -> bool {
+        self.has_unreplicated_commit.load(Ordering::Acquire)
+    }
+
     /// How far the server's log is flushed, or replayed if it is a standby.
     pub(crate) async fn server_lsn(&self) -> Result<Lsn, ControlError> {
         let text = self
@@ -140,18 +149,27 @@ impl Control {
     }
 }
 
-async fn open<T>(url: &PostgresUrl, tls: T) -> Result<(Client, JoinHandle<()>), ControlError>
+async fn open<T>(url: &PostgresUrl, tls: T) -> Result<Control, ControlError>
 where
     T: MakeTlsConnect<Socket>,
     T::Stream: Send + 'static,
 {
-    let (client, connection) = url.client_config().connect(tls).await.map_err(|error| refused(url, error))?;
+    let (client, mut connection) = url.client_config().connect(tls).await.map_err(|error| refused(url, error))?;
+    let has_unreplicated_commit = Arc::new(AtomicBool::new(false));
+    let flag = Arc::clone(&has_unreplicated_commit);
     let task = tokio::spawn(async move {
-        if let Err(error) = connection.await {
-            tracing::debug!(%error, "the control connection ended");
+        while let Some(message) = poll_fn(|context| connection.poll_message(context)).await {
+            match message {
+                // The warning has no SQLSTATE of its own, and its text is translated.
+                Ok(AsyncMessage::Notice(notice)) if notice.routine() == Some("SyncRepWaitForLSN") => {
+                    flag.store(true, Ordering::Release);
+                }
+                Ok(_) => {}
+                Err(error) => return tracing::debug!(%error, "the control connection ended"),
+            }
         }
     });
-    Ok((Client::new(client), task))
+    Ok(Control { client: Client::new(client), url: url.clone(), task, has_unreplicated_commit })
 }
 
 impl Drop for Control {
