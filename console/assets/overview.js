@@ -36,7 +36,7 @@ export function overview() {
       sampled = Date.now();
     }
     notices.replaceChildren(...seen.readiness.reasons.map((reason) =>
-      h("p", { class: "notice bad" }, `Not ready: ${reason.part}: ${reason.reason}`)), ...offline(seen.broker));
+      h("p", { class: "notice bad" }, `Not ready: ${reason.part}: ${reason.reason}`)), ...offline(seen.broker), ...following(seen));
     show(tiles, seen, before ?? earlier(seen, samples));
     before = seen;
     // The last hour in steps of ten seconds, then what this page saw itself.
@@ -53,6 +53,11 @@ export function overview() {
     connectors.update(seen.connectors);
   }
   return { title: "Overview", element, update, every: 2_000 };
+}
+
+function following({ isFollower }) {
+  if (!isFollower) return [];
+  return [h("p", { class: "notice" }, "This node is a follower. Client traffic, consumer lag and connectors appear in the leader's console; see ", link("Replicas", "replicas"), ".")];
 }
 
 export function connectorTable() {

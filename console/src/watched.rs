@@ -176,6 +176,16 @@ impl Watched {
         self.parts.read().broker.as_ref()?.replica_set()
     }
 
+    /// Whether the broker in this process is a member of a replica set that it does not lead.
+    pub(crate) fn is_follower(&self) -> bool {
+        self.replica_set().is_some_and(|set| set.leadership().borrow().is_none())
+    }
+
+    /// Whether the console uses the internal listener, through which it reaches no other member.
+    pub(crate) fn is_secured(&self) -> bool {
+        self.parts.read().internal_access.is_some()
+    }
+
     pub(crate) fn connectors(&self) -> Vec<WatchedConnector> {
         self.parts.read().connectors.clone()
     }

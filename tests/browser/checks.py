@@ -354,3 +354,28 @@ async def check_the_first_paint(browser, program, pictures):
         bytes_ = await browser.evaluate("[...performance.getEntriesByType('navigation'), ...performance.getEntriesByType('resource')].filter((one) => !one.name.includes('/api/')).reduce((sum, one) => sum + one.encodedBodySize, 0)")
         print(f"        first contentful paint after {sorted(painted['/'])} ms (/healthz: {sorted(painted['/healthz'])}), {bytes_} bytes of files", flush=True)
         assert bytes_ < 150_000
+
+
+async def check_a_replica_set_on_its_leader_and_on_a_follower(browser, program, pictures):
+    def member(url, node):
+        return Pillion(program, "broker", "--cluster", url, "--set", f"node.id={node}", "--set", "cluster.size=2", "--set", "cluster.listener=127.0.0.1:0",
+                       "--set", "cluster.session.timeout.ms=20000", "--set", "replica.lag.time.max.ms=20000")
+
+    async with Pillion(program, "dev") as database:
+        url = await database.find("out", r"^PostgreSQL\s+(\S+)")
+        await shown(browser, database.url + "/#/replicas", "not a member of a replica set")
+        assert await browser.evaluate("document.querySelector('nav a[data-view=replicas]').offsetParent === null")
+        async with member(url, 1) as leader:
+            await leader.ready()
+            async with member(url, 2) as follower:
+                await follower.ready()
+                leader.run("produce", "payments", given="first payment\n")
+                leader.run("consume", "payments", "--group", "billing", "-n", "1")
+                await shown(browser, leader.url + "/#/replicas", "2 of 2")
+                await shown(browser, follower.url + "/#/replicas", "follower (this node)")
+                assert await browser.evaluate("document.querySelector('nav a[data-view=replicas]').offsetParent !== null")
+                await picture(browser, pictures, "replicas")
+                await shown(browser, follower.url + "/#/", "This node is a follower")
+                await shown(browser, follower.url + "/#/groups", "billing")
+                await shown(browser, follower.url + "/#/topic/payments/messages", "first payment")
+                await browser.open("about:blank")

@@ -51,7 +51,7 @@ impl ClusterClient {
     /// # Errors
     /// As [`ClusterClient::get`], or if the topic does not exist.
     pub(super) async fn for_topic(&self, topic: &str) -> Result<Client, ApiError> {
-        let client = self.get().await?;
+        let client = self.for_leader().await?;
         if self.tracked.lock().contains_key(topic) {
             return Ok(client);
         }
@@ -64,6 +64,7 @@ impl ClusterClient {
     /// # Errors
     /// As [`ClusterClient::get`].
     pub(super) async fn for_known_topic(&self, topic: &str, partitions: usize) -> Result<Client, ApiError> {
+        self.check_leader()?;
         let mut kept = self.client.lock().await;
         {
             let mut tracked = self.tracked.lock();
@@ -76,6 +77,28 @@ impl ClusterClient {
         }
         drop(kept);
         self.get().await
+    }
+
+    /// The client, for a request that only a replica set's leader serves.
+    ///
+    /// # Errors
+    /// As [`ClusterClient::get`], or on a follower that cannot reach the leader as a client.
+    pub(super) async fn for_leader(&self) -> Result<Client, ApiError> {
+        self.check_leader()?;
+        self.get().await
+    }
+
+    fn check_leader(&self) -> Result<(), ApiError> {
+        if !self.watched.is_secured() || !self.watched.is_follower() {
+            return Ok(());
+        }
+        let leader = self.watched.replica_set().and_then(|set| set.status().leader);
+        let fix = leader
+            .map_or_else(|| "the replica set has none at the moment".to_owned(), |id| format!("open node {id}'s"));
+        let reason = format!(
+            "this node is a follower, and only the leader's console shows records, offsets and consumer groups; {fix}"
+        );
+        Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, reason))
     }
 
     /// Discards the cached metadata of a deleted topic, which may be created again with other partitions.

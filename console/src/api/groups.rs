@@ -38,10 +38,11 @@ pub(super) async fn list(
     Query(page): Query<Page>,
 ) -> Result<Response, ApiError> {
     let (skip, rows) = (page.skip, Rows::new(memory.bytes() / 3));
-    let (total, rows) = match api.watched.broker() {
+    // A follower runs no coordinators.
+    let (total, rows) = match api.watched.broker().filter(|_| !api.watched.is_follower()) {
         Some(broker) => memory.run_blocking(move || own_page(&broker, &page, rows)).await??,
         None => {
-            let all = api.cluster.get().await?.admin().list_groups().await?;
+            let all = api.cluster.for_leader().await?.admin().list_groups().await?;
             let (total, shown) = page.of(all, |group| &group.group_id);
             let groups = shown.iter().map(|group| {
                 json!({
@@ -87,7 +88,7 @@ pub(super) async fn describe(
     Extension(memory): Extension<Reservation>,
     Query(asked): Query<Asked>,
 ) -> Result<Response, ApiError> {
-    let admin = api.cluster.get().await?.admin();
+    let admin = api.cluster.for_leader().await?.admin();
     let mut group = admin.describe_group(&asked.name).await?;
     let (member_count, bytes_max) = (group.members.len(), memory.bytes() / 10);
     let members = std::mem::take(&mut group.members).into_iter().take(SHOWN_MAX).map(|member| member_json(&member));
@@ -163,7 +164,8 @@ pub(super) async fn of_topic(
     Query(Asked { name: topic }): Query<Asked>,
 ) -> Result<Response, ApiError> {
     let mut rows = Rows::new(memory.bytes() / 8);
-    let Some(broker) = api.watched.broker() else { return of_remote_topic(&api, &memory, &topic, rows).await };
+    let broker = api.watched.broker().filter(|_| !api.watched.is_follower());
+    let Some(broker) = broker else { return of_remote_topic(&api, &memory, &topic, rows).await };
     let visit = move || {
         let total = broker.visit_groups(&|_| true, 0, TOPICS_OF_GROUP, &mut |group, _| {
             let Some(read) = group.topics.iter().find(|read| read.topic == topic) else {

@@ -49,6 +49,7 @@ pub(super) async fn overview(
         "settings": { "allowWrites": api.config.allow_writes, "traceUrl": api.config.trace_url },
         "hasTraces": watched.traces().is_some() && watched.permits(Role::Administrator),
         "hasReplicaSet": is_monitor && watched.replica_set().is_some(),
+        "isFollower": watched.is_follower(),
         "process": process.as_ref().map(process_json),
         "broker": broker,
         "connectors": connectors.iter().map(connectors::summary).collect::<Vec<_>>(),
