@@ -1,10 +1,9 @@
 //! Three `pillion run` processes as a replica set, with an outbox in the database that is also their arbiter.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use pillion_test_postgres::Server;
+use pillion_test_postgres::{HeldPort, Server};
 use pillion_tests::program::{self, Program};
 use pillion_tests::reader::Reader;
 use pillion_tests::waiting::{PATIENCE, wait_for};
@@ -15,105 +14,215 @@ use tempfile::TempDir;
 use super::console::{console, get};
 use super::sidecar::output;
 
-struct Member {
-    program: Program,
-    console: String,
-    _data: TempDir,
+/// The parts of a member that outlast its process.
+struct Node {
+    data: TempDir,
+    listener: HeldPort,
+    peer_listener: HeldPort,
+    /// The process and its console's address.
+    running: Option<(Program, String)>,
 }
 
-impl Member {
-    async fn start(url: &str, node_id: i64) -> Result<Self> {
-        let data = tempfile::tempdir()?;
-        let mut command = program::command("pillion")?;
-        command.args(["run", "--auto-init", "--postgres", url, "--cluster", url, "--listen=127.0.0.1:0"]);
-        command.args([
-            "--set=cluster.listener=127.0.0.1:0",
-            "--set=ui.listen=127.0.0.1:0",
-            "--set=log.min.free.bytes=0",
-        ]);
-        // A busy machine must not cause elections. A killed leader is noticed by its closed port.
-        command.args(["--set=cluster.session.timeout.ms=6000", "--set=replica.lag.time.max.ms=6000"]);
-        command.arg(format!("--set=node.id={node_id}")).arg("--data-dir").arg(data.path());
+/// The nodes' ids are their indexes.
+struct Set {
+    postgres: Server,
+    nodes: Vec<Node>,
+    /// The logs of the processes that have ended.
+    logs: String,
+}
+
+impl Set {
+    async fn new() -> Result<Self> {
+        let node = |_| {
+            let (listener, peer_listener) = (HeldPort::any()?, HeldPort::any()?);
+            Ok(Node { data: tempfile::tempdir()?, listener, peer_listener, running: None })
+        };
+        Ok(Self {
+            postgres: Server::start().await?,
+            nodes: (0..3).map(node).collect::<Result<_>>()?,
+            logs: String::new(),
+        })
+    }
+
+    async fn start_with(&mut self, id: usize, flags: &[String]) -> Result<()> {
+        let (node, mut command) = (&mut self.nodes[id], program::command("pillion")?);
+        command.args(["run", "--auto-init", "--postgres", &self.postgres.url(), "--data-dir"]).arg(node.data.path());
+        command.args([format!("--listen={}", node.listener.address()), format!("--set=node.id={id}")]);
+        command.args(["--set=ui.listen=127.0.0.1:0", "--set=log.min.free.bytes=0"]).args(flags);
         let program = Program::start("pillion run", command).await?;
-        Ok(Self { console: console(&program).await?, program, _data: data })
+        let console = console(&program).await?;
+        node.running = Some((program, console));
+        Ok(())
     }
 
-    async fn until_response_has(&self, path: &str, text: &str) -> Result<()> {
-        wait_for(text, || async { Ok(get(&self.console, path).await?.contains(text).then_some(())) }).await
+    async fn start(&mut self, id: usize) -> Result<()> {
+        let flags = [
+            format!("--cluster={}", self.postgres.url()),
+            format!("--set=cluster.listener={}", self.nodes[id].peer_listener.address()),
+            // A busy machine should not cause elections. A killed leader is noticed by its closed port.
+            "--set=cluster.session.timeout.ms=6000".to_owned(),
+            "--set=replica.lag.time.max.ms=6000".to_owned(),
+        ];
+        self.start_with(id, &flags).await
+    }
+
+    /// Ends a node's process by `ending`.
+    async fn end<T>(&mut self, id: usize, ending: impl AsyncFnOnce(&mut Program) -> Result<T>) -> Result<T> {
+        let (mut program, _) = self.nodes[id].running.take().context("the node is not running")?;
+        let outcome = ending(&mut program).await;
+        self.logs.push_str(&format!("node {id}, ended:\n{}\n", program.log()));
+        outcome
+    }
+
+    async fn get(&self, id: usize, path: &str) -> Result<String> {
+        get(&self.nodes[id].running.as_ref().context("the node is not running")?.1, path).await
+    }
+
+    async fn until_response_has(&self, id: usize, path: &str, text: &str) -> Result<()> {
+        wait_for(text, || async { Ok(self.get(id, path).await?.contains(text).then_some(())) }).await
+    }
+
+    /// Waits until exactly the running nodes are in sync, and returns their leader.
+    async fn leader(&self) -> Result<usize> {
+        let running: Vec<_> = (0..3).filter(|id| self.nodes[*id].running.is_some()).collect();
+        wait_for(&format!("nodes {running:?} to be in sync"), || async {
+            for &id in &running {
+                let response = self.get(id, "/api/replica-set").await?;
+                let body: Value = serde_json::from_str(response.split_once("\r\n\r\n").context("no body")?.1)?;
+                let members = body["replicaSet"]["members"].as_array().into_iter().flatten();
+                let in_sync: Vec<_> = members.filter(|member| member["isInSync"] == true).collect();
+                let is_running =
+                    |(member, id): (&&Value, &usize)| member["nodeId"] == *id && member["isSilent"] == false;
+                let is_settled = in_sync.len() == running.len() && in_sync.iter().zip(&running).all(is_running);
+                if body["replicaSet"]["role"] == "leader" && is_settled {
+                    return Ok(Some(id));
+                }
+            }
+            Ok(None)
+        })
+        .await
+    }
+
+    /// Repeats `pillion cluster` until its output has `expected`, and returns that output.
+    async fn command(&self, arguments: &str, expected: &str) -> Result<String> {
+        let line = format!("cluster {arguments} --cluster {}", self.postgres.url());
+        let (words, last) = (line.split(' ').collect::<Vec<_>>(), std::sync::Mutex::new(String::new()));
+        let printed = wait_for(expected, || async {
+            let (_, stdout, stderr) = output(&words).await?;
+            let printed = stdout + &stderr;
+            last.lock().unwrap().clone_from(&printed);
+            Ok(printed.contains(expected).then_some(printed))
+        });
+        printed.await.with_context(|| format!("{line} printed: {}", last.lock().unwrap()))
+    }
+
+    /// Adds the logs to a failure, and checks that none has the members' secret.
+    async fn finish(mut self, outcome: Result<()>) -> Result<()> {
+        for (id, node) in self.nodes.iter().enumerate() {
+            self.logs.extend(node.running.iter().map(|(program, _)| format!("node {id}:\n{}\n", program.log())));
+        }
+        outcome.context(self.logs.clone())?;
+        let query = "SELECT document::json->>'secret' FROM pillion_replica_sets";
+        let secret: String = self.postgres.connect().await?.query_one(query, &[]).await?.get(0);
+        ensure!(!self.logs.contains(&secret), "a log has the secret");
+        Ok(())
     }
 }
 
-/// Repeats `pillion cluster` until it succeeds with a result that `is_wanted`.
-async fn cluster(url: &str, arguments: &[&str], is_wanted: impl Fn(&Value) -> bool) -> Result<Value> {
-    let arguments = [&["cluster"], arguments, &["--json", "--cluster", url]].concat();
-    wait_for(&arguments.join(" "), || async {
-        let (_, stdout, _) = output(&arguments).await?;
-        Ok(serde_json::from_str(&stdout).ok().filter(&is_wanted))
-    })
-    .await
-}
-
-/// Waits until so many members are in sync, and returns their leader.
-async fn leader_of(url: &str, in_sync: usize) -> Result<i64> {
-    let is_live = |member: &&Value| member["isInSync"] == true && member["isSilent"] == false;
-    let is_settled = |status: &Value| {
-        status["role"] == "leader" && status["members"].as_array().unwrap().iter().filter(is_live).count() == in_sync
-    };
-    cluster(url, &["status"], is_settled).await?["nodeId"].as_i64().context("a status names its member")
-}
-
-async fn fail_over(postgres: &Server, members: &mut BTreeMap<i64, Member>) -> Result<()> {
-    let url = &postgres.url();
-    leader_of(url, 3).await?;
-    for member in members.values() {
-        member.until_response_has("/readyz", "HTTP/1.1 200").await?;
-        member.until_response_has("/readyz?part=outbox", "HTTP/1.1 200").await?;
-    }
-    let addresses: Vec<_> = members.values().map(|member| member.program.first_line()).collect();
-    let (mut reader, writers) =
-        (Reader::of(&addresses.join(","), 1)?, Writers::start(url, 2, Duration::from_millis(5)));
-    let client = postgres.connect().await?;
+async fn fail_over(set: &mut Set) -> Result<()> {
+    set.start_with(0, &[]).await?;
+    set.until_response_has(0, "/readyz", "HTTP/1.1 200").await?;
+    let addresses: Vec<_> = set.nodes.iter().map(|node| node.listener.address().to_string()).collect();
+    let (mut reader, client) = (Reader::of(&addresses.join(","), 1)?, set.postgres.connect().await?);
+    let writers = Writers::start(&set.postgres.url(), 2, Duration::from_millis(20));
     let mut events_arrive = async || {
-        writers.more(50).await?;
+        writers.more(20).await?;
         reader.read_all(&writers::rows(&client).await?, PATIENCE).await
     };
     events_arrive().await?;
 
-    let killed = leader_of(url, 3).await?;
-    members.get_mut(&killed).context("the leader is a member")?.program.kill().await?;
-    events_arrive().await?;
-    let successor = leader_of(url, 2).await?;
-    members[&successor].until_response_has("/metrics", "in_sync_members{replica_set=\"pillion\"} 2").await?;
-    let (_, text, _) = output(&["cluster", "status", "--cluster", url]).await?;
-    ensure!(members.values().all(|member| text.contains(member.program.first_line())), "{text}");
-
-    cluster(url, &["switchover"], |outcome| outcome["done"] == "switched over").await?;
-    events_arrive().await?;
-    reader.expect(&writers.stop().await?, PATIENCE).await?;
-
-    let leader = leader_of(url, 2).await?;
-    let (follower, member) =
-        members.iter_mut().find(|(id, _)| ![killed, leader].contains(id)).context("three nodes")?;
-    for node in [killed, *follower] {
-        let (code, _, stderr) = output(&["cluster", "remove", &node.to_string(), "--cluster", url]).await?;
-        ensure!(code == 0, "{stderr}");
+    // The single node becomes the first member.
+    set.end(0, Program::terminate).await?;
+    set.start(0).await?;
+    set.leader().await?;
+    for id in [1, 2] {
+        set.start(id).await?;
+        set.until_response_has(id, "/readyz", "HTTP/1.1 200").await?;
+        set.until_response_has(id, "/readyz?part=outbox", "HTTP/1.1 200").await?;
     }
-    ensure!(member.program.ended().await?.code() == Some(1) && member.program.log().contains("removed"));
+    events_arrive().await?;
 
-    let secret = "SELECT document::json->>'secret' FROM pillion_replica_sets";
-    let secret: String = client.query_one(secret, &[]).await?.get(0);
-    ensure!(members.values().all(|member| !member.program.log().contains(&secret)));
-    members.get_mut(&leader).context("the leader is a member")?.program.terminate().await
+    let killed = set.leader().await?;
+    set.end(killed, Program::kill).await?;
+    events_arrive().await?;
+    let successor = set.leader().await?;
+    set.until_response_has(successor, "/metrics", "in_sync_members{replica_set=\"pillion\"} 2").await?;
+    set.start(killed).await?;
+
+    // A rolling restart, with the leader first, so that there are at least two handovers.
+    for id in [successor, killed, 3 - successor - killed] {
+        set.leader().await?;
+        set.end(id, Program::terminate).await?;
+        set.start(id).await?;
+        events_arrive().await?;
+    }
+
+    set.leader().await?;
+    set.command("switchover", "switched over to").await?;
+    events_arrive().await?;
+    let rows = writers.stop().await?;
+    reader.expect(&rows, PATIENCE).await?;
+    // The last leader has the whole history too.
+    Reader::of(&addresses.join(","), 1)?.expect(&rows, PATIENCE).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_outbox_is_published_exactly_once_through_a_killed_leader_and_a_switchover() -> Result<()> {
-    let (postgres, mut members) = (Server::start().await?, BTreeMap::new());
-    for node_id in 1..=3 {
-        members.insert(node_id, Member::start(&postgres.url(), node_id).await?);
+async fn the_outbox_is_published_exactly_once_through_a_killed_leader_and_a_rolling_restart() -> Result<()> {
+    let mut set = Set::new().await?;
+    let outcome = fail_over(&mut set).await;
+    set.finish(outcome).await
+}
+
+async fn operate(set: &mut Set) -> Result<()> {
+    set.command("status", "has no replica set named pillion").await?;
+    for id in 0..3 {
+        set.start(id).await?;
     }
-    let outcome = fail_over(&postgres, &mut members).await;
-    outcome.with_context(|| {
-        members.iter().map(|(id, member)| format!("node {id}:\n{}\n", member.program.log())).collect::<String>()
-    })
+    let follower = (set.leader().await? + 1) % 3;
+    let status = set.command("status", "PEER ADDRESS").await?;
+    ensure!(set.nodes.iter().all(|node| status.contains(&node.listener.address().to_string())), "{status}");
+    set.command("status --json", r#""minInSyncReplicas":2"#).await?;
+
+    set.command(&format!("remove {follower}"), &format!("removed node {follower}")).await?;
+    let exit = set.end(follower, Program::ended).await?;
+    ensure!(exit.code() == Some(1) && set.logs.contains(&format!("pillion cluster add {follower}")));
+    set.command(&format!("add {follower} --json"), r#""done":"invited""#).await?;
+    set.nodes[follower].data = tempfile::tempdir()?;
+    set.start(follower).await?;
+
+    // The row is rolled back while a member is down, so the set cannot repair it by itself.
+    let stale = (set.leader().await? + 1) % 3;
+    set.end(stale, Program::terminate).await?;
+    let leader = set.leader().await?;
+    set.command("repair", "no repair is needed").await?;
+    let rollback = "UPDATE pillion_replica_sets SET version = version - 1";
+    set.postgres.connect().await?.batch_execute(rollback).await?;
+    set.until_response_has(leader, "/api/replica-set", "pillion cluster repair").await?;
+    set.command("repair", "repaired").await?;
+
+    // Every in-sync member is lost.
+    set.leader().await?;
+    for id in (0..3).filter(|id| *id != stale) {
+        set.end(id, Program::kill).await?;
+    }
+    set.start(stale).await?;
+    set.command(&format!("elect {stale} --unclean"), &format!("elected node {stale}")).await?;
+    set.command("status", "Unclean election").await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_replaces_a_member_repairs_the_row_and_forces_an_election() -> Result<()> {
+    let mut set = Set::new().await?;
+    let outcome = operate(&mut set).await;
+    set.finish(outcome).await
 }
