@@ -9,8 +9,16 @@ use pillion_cdc::{PostgresUrl, ReplicaSetRow, ReplicaSetTable, ServerHistory};
 pub(crate) struct PostgresArbiter(ReplicaSetTable);
 
 impl PostgresArbiter {
-    pub(crate) fn new(url: PostgresUrl, config: &BrokerConfig) -> Self {
+    /// For a command, which only reads the members' addresses and their secret.
+    pub(crate) fn of_operator(url: PostgresUrl, config: &BrokerConfig) -> Self {
         Self(ReplicaSetTable::new(url, config.cluster_name()))
+    }
+
+    pub(crate) fn of_member(url: PostgresUrl, config: &BrokerConfig) -> Self {
+        let table = ReplicaSetTable::new(url, config.cluster_name());
+        // With this setting no repair follows a failover, so a member must not act on a row that one could undo.
+        let is_lossless = config.settings().contains(&("cluster.postgres.lossless", true.to_string()));
+        Self(if is_lossless { table.awaiting_standbys() } else { table })
     }
 }
 

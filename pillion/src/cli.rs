@@ -45,7 +45,7 @@ use std::ffi::OsString;
 use anyhow::Result;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
-/// A single-node Kafka-compatible broker with a PostgreSQL connector for transactional outboxes and table changes.
+/// A small Kafka-compatible broker with a PostgreSQL connector for transactional outboxes and table changes.
 #[derive(Debug, Parser)]
 #[command(
     name = "pillion",

@@ -5,7 +5,8 @@
 //! connector's fatal error ends the process, unless that connector has `on.failure=pause`. The console answers first
 //! and ends last, so that it can say what is not there yet, or any more.
 //!
-//! In a member of a replica set, the connectors publish only while it leads, and a halt of the member ends the process.
+//! In a member of a replica set, the connectors publish only while it leads, `on.failure` defaults to `pause`, and a halt
+//! of the member ends the process.
 
 use std::collections::HashMap;
 use std::io::{IsTerminal, Write};
@@ -98,7 +99,7 @@ impl Sidecar {
         let broker = match configuration.broker {
             Some(config) => {
                 watched.broker_is_coming();
-                Some(match configuration.arbiter.map(|url| PostgresArbiter::new(url, &config)) {
+                Some(match configuration.arbiter.map(|url| PostgresArbiter::of_member(url, &config)) {
                     Some(arbiter) => Broker::start_member(config, Arc::new(arbiter)).await?,
                     None => Broker::start(config).await?,
                 })

@@ -76,6 +76,11 @@ impl ConnectorsFlags {
         Ok(all)
     }
 
+    /// The settings, including those that are not the connectors'.
+    pub(super) fn layers(&self, add_flags: impl FnOnce(&mut Layers)) -> Layers {
+        self.configuration.layers(Parts { broker: false, connector: true }, add_flags)
+    }
+
     fn read(&self, source: &SourceFlags) -> Result<Vec<Chosen>> {
         let parts = Parts { broker: false, connector: true };
         let profile = self.profile.as_ref().map(|name| Profiles::load()?.get(name).cloned()).transpose()?;

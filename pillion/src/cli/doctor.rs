@@ -1,15 +1,24 @@
 //! `pillion doctor`: what keeps a connector from running, and what will, each with its fix.
 
 use std::io::Write;
+use std::time::Duration;
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 use clap::Args;
+use pillion_cdc::ReplicaSetTable;
 use pillion_cdc::checks::{self, Finding, Verdict};
 use serde_json::json;
 
 use super::connectors::{Chosen, ConnectorsFlags};
+use super::flags::ReplicaSetFlags;
 use super::process::{self, Kind};
 use super::text::{row, without_library_terms, write_columns};
+use crate::config::CLUSTER_POSTGRES;
+
+const ARBITER_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A finding's check, verdict and message.
+type Line = (&'static str, Verdict, String);
 
 /// Check the database, the replication slot and the broker, and show how to fix problems
 #[derive(Debug, Args)]
@@ -19,12 +28,15 @@ Examples:
   pillion doctor --config pillion.toml                 check every connector in the file
   pillion doctor --config pillion.toml --json          for a deployment pipeline
   pillion doctor --config pillion.toml --command-config client.properties   a secured broker
+  pillion doctor --postgres URL --cluster URL          check a replica set's database too
 
 Doctor changes nothing and does not disturb a running connector. It checks the database even if
 no broker is running. The exit code is 1 if a check failed; warnings do not change it.")]
 pub(super) struct Arguments {
     #[command(flatten)]
     connectors: ConnectorsFlags,
+    #[command(flatten)]
+    replica_set: ReplicaSetFlags,
     /// Print JSON
     #[arg(short = 'J', long)]
     json: bool,
@@ -33,6 +45,7 @@ pub(super) struct Arguments {
 impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
         let chosen = self.connectors.all()?;
+        let layers = self.connectors.layers(|layers| self.replica_set.add_to(layers));
         process::run(Kind::Tool, async {
             let (mut examined, has_several) = (Vec::with_capacity(chosen.len()), chosen.len() > 1);
             for one in chosen {
@@ -42,16 +55,28 @@ impl Arguments {
                 }
                 let findings = match self.json {
                     true => checks::examine(&one.config).await,
-                    false => checks::examine_with(&one.config, &print).await,
+                    false => checks::examine_with(&one.config, &|found| print(&line(found))).await,
                 };
-                examined.push((one, findings));
+                examined.push((one, findings.iter().map(line).collect::<Vec<_>>()));
+            }
+            let failures = examined.iter().flat_map(|(_, lines)| lines).filter(|line| line.1 == Verdict::Failed);
+            let mut failed = failures.count();
+            if let Some(url) = layers.value(CLUSTER_POSTGRES) {
+                let line = match check_arbiter(url, layers.value("cluster.name").unwrap_or("pillion")).await {
+                    Ok(message) => ("replica set", Verdict::Passed, message),
+                    Err(error) => ("replica set", Verdict::Failed, format!("{error:#}")),
+                };
+                failed += usize::from(line.1 == Verdict::Failed);
+                if !self.json {
+                    print(&line);
+                }
+                // Every connector of a member depends on it.
+                examined.iter_mut().for_each(|(_, lines)| lines.push(line.clone()));
             }
             if self.json {
                 writeln!(std::io::stdout(), "{}", document(&examined))?;
             }
-            let failed =
-                examined.iter().flat_map(|(_, findings)| findings).filter(|found| found.verdict == Verdict::Failed);
-            match failed.count() {
+            match failed {
                 0 => Ok(()),
                 1 => bail!("one check failed"),
                 count => bail!("{count} checks failed"),
@@ -60,24 +85,40 @@ impl Arguments {
     }
 }
 
-fn document(examined: &[(Chosen, Vec<Finding>)]) -> serde_json::Value {
-    let finding = |found: &Finding| json!({ "check": found.check.name(), "result": found.verdict.to_string(), "message": found.message });
-    let one = |(chosen, findings): &(Chosen, Vec<Finding>)| {
+/// Checks that a member could read and write the row of the replica set `name`.
+async fn check_arbiter(url: &str, name: &str) -> Result<String> {
+    let table = ReplicaSetTable::new(url.parse().context(CLUSTER_POSTGRES)?, name);
+    let checking = async {
+        let (_, row) = table.read().await?;
+        table.check_privileges().await?;
+        Ok(match row {
+            Some(_) => format!("the row of {name} can be read and written; `pillion cluster status` shows the members"),
+            None => format!("{name} has no row yet; the first member creates it"),
+        })
+    };
+    tokio::time::timeout(ARBITER_TIMEOUT, checking).await.ok().context("the database in --cluster does not respond")?
+}
+
+fn line(found: &Finding) -> Line {
+    (found.check.name(), found.verdict, found.message.clone())
+}
+
+fn document(examined: &[(Chosen, Vec<Line>)]) -> serde_json::Value {
+    let finding =
+        |(check, verdict, message): &Line| json!({ "check": check, "result": verdict.to_string(), "message": message });
+    let one = |(chosen, lines): &(Chosen, Vec<Line>)| {
         json!({
             "connector": chosen.name,
-            "ready": findings.iter().all(|found| found.verdict < Verdict::Skipped),
-            "checks": findings.iter().map(finding).collect::<Vec<_>>(),
+            "ready": lines.iter().all(|(_, verdict, _)| *verdict < Verdict::Skipped),
+            "checks": lines.iter().map(finding).collect::<Vec<_>>(),
         })
     };
     examined.iter().map(one).collect()
 }
 
 /// Prints one finding. The columns have fixed widths, because the later rows are not known yet.
-fn print(found: &Finding) {
-    let (verdict, check) = (format!("{:7}", found.verdict.to_string()), format!("{:12}", found.check.name()));
+fn print((check, verdict, message): &Line) {
+    let (verdict, check) = (format!("{:7}", verdict.to_string()), format!("{check:12}"));
     // The exit code still reports the result if nobody reads the output.
-    let _ = write_columns(
-        &mut std::io::stdout().lock(),
-        &[row([&verdict, &check, &without_library_terms(&found.message)])],
-    );
+    let _ = write_columns(&mut std::io::stdout().lock(), &[row([&verdict, &check, &without_library_terms(message)])]);
 }

@@ -43,6 +43,10 @@ impl ConfigurationFlags {
         add_flags(&mut layers);
         if parts.broker {
             layers.add_kafka_environment(&variables);
+            if layers.has(config::CLUSTER_POSTGRES) {
+                // Otherwise one row that cannot be published would end each leader in turn.
+                layers.add_default("on.failure", "pause");
+            }
         }
         layers
     }

@@ -150,7 +150,7 @@ impl Flags {
             "no replica set is configured; pass --cluster postgresql://user:password@host:port/database, set \
              PILLION_CLUSTER, or pass a member's file with --config. For any other cluster, use `pillion status`",
         )?;
-        Ok(ReplicaSetAdmin::connect(&PostgresArbiter::new(url, &config), &config).await?)
+        Ok(ReplicaSetAdmin::connect(&PostgresArbiter::of_operator(url, &config), &config).await?)
     }
 }
 

@@ -23,7 +23,7 @@ stop the connector, then the broker. For the database setup, see `pillion outbox
 `pillion cdc init --help` for captured tables. For listeners, see `pillion broker --help`.
 
 A connector's fatal error ends the process. With --set on.failure=pause the connector is retried
-instead, and the broker and the other connectors keep running.")]
+instead, and the broker and the other connectors keep running. That is the default with --cluster.")]
 pub(super) struct Arguments {
     #[command(flatten)]
     broker: BrokerFlags,

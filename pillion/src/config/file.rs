@@ -143,7 +143,14 @@ fn toml_problem(text: &str, error: &toml::de::Error) -> String {
     let reason =
         if has_odd_space { "a non-breaking or other Unicode space; replace it with a plain one" } else { reason };
     let key = text[line_start..].lines().next().and_then(|line| line.split_once('=')).map(|(key, _)| key.trim());
+    let is_extended =
+        |key: &str| key.contains('.') && before.lines().any(|line| line.trim_start().starts_with(&format!("{key}.")));
     match key.filter(|key| redaction::is_printable_key(key, true)) {
+        // TOML takes `a.b` for a table once there is an `a.b.c`, and the other way round.
+        Some(key) if reason.starts_with("cannot extend") || (reason == "duplicate key" && is_extended(key)) => format!(
+            "line {line}, column {column}, key {key}: TOML allows no dotted key that begins with another one; put this \
+             key in quotes: \"{key}\" = …"
+        ),
         Some(key) => format!("line {line}, column {column}, key {key}: {reason}"),
         None => format!("line {line}, column {column}: {reason}"),
     }

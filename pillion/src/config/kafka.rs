@@ -113,7 +113,7 @@ fn translate(mut given: Properties, roles: &mut ListenerRoles) -> Translation {
     }
     for (names, reason) in [
         (ignored, "ignored, because they tune parts of Kafka that pillion does not have"),
-        (replicated, "pillion is a single node and keeps one copy of each partition, despite"),
+        (replicated, "pillion keeps one copy of each partition, or with --cluster one on each member, despite"),
     ] {
         if !names.is_empty() {
             translation.warnings.push(format!("{reason}: {}", names.join(", ")));
@@ -169,8 +169,8 @@ fn other_nodes(given: &Properties) -> Option<String> {
     let several =
         quorum.iter().filter_map(|key| given.get(*key)).find(|list| list.value.trim_matches(',').contains(','))?;
     Some(format!(
-        "{} lists several nodes, but pillion is a single node and shares no data with others; run one broker, and \
-         remove this setting",
+        "{} lists several nodes, but pillion has no controller quorum; remove this setting, and run one broker or form \
+         a replica set (see `pillion cluster --help`)",
         several.name
     ))
 }

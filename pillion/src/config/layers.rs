@@ -225,6 +225,11 @@ impl Layers {
         self.said.plain.contains_key(key)
     }
 
+    /// The value that a layer has given to a key.
+    pub(crate) fn value(&self, key: &str) -> Option<&str> {
+        self.said.plain.get(key).map(|setting| setting.value.as_str())
+    }
+
     /// Adds one `--set key=value`; the key must be for one of `parts`.
     pub(crate) fn add_set(&mut self, assignment: &str, parts: &[Part]) {
         let Some((key, value)) = assignment.split_once('=') else {

@@ -88,7 +88,11 @@ impl Variables {
     }
 
     /// Translates the variables, and returns the topics to create at start as well.
-    pub(in crate::config) fn translate(&self, roles: &mut ListenerRoles) -> (Translation, Vec<NewTopic>) {
+    pub(in crate::config) fn translate(
+        &self,
+        roles: &mut ListenerRoles,
+        is_member: bool,
+    ) -> (Translation, Vec<NewTopic>) {
         let mut given = self.given.clone();
         // The broker itself refuses a data directory that depends on ZooKeeper.
         let zookeeper = given.remove("zookeeper.connect");
@@ -110,7 +114,7 @@ impl Variables {
                 .push(format!("ignored, because Kafka 4.4 has no such keys; check the spelling: {names}"));
         }
         let separator = self.all.get("KAFKA_CREATE_TOPICS_SEPARATOR").map(String::as_str);
-        let topics = topics::parse(self.all.get(topics::VARIABLE).map_or("", String::as_str), separator);
+        let topics = topics::parse(self.all.get(topics::VARIABLE).map_or("", String::as_str), separator, is_member);
         let topics = topics.map_err(|problem| translation.problems.push(problem)).unwrap_or_default();
         (translation, topics)
     }

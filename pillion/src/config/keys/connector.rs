@@ -178,7 +178,7 @@ pub(super) const KEYS: &[Key] = &[
             "on.failure",
             "text",
             "stop or pause",
-            "the action after a fatal error: stop exits; pause reports the error and retries the connector",
+            "the action after a fatal error: stop exits; pause reports the error and retries the connector, and is the default in a replica set",
         ),
         "stop",
     ),

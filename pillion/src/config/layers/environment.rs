@@ -74,7 +74,8 @@ impl Layers {
     }
 
     fn apply_kafka_variables(&mut self, variables: &Variables) {
-        let (translation, topics) = variables.translate(&mut self.listener_roles);
+        let is_member = self.has(keys::CLUSTER_POSTGRES);
+        let (translation, topics) = variables.translate(&mut self.listener_roles, is_member);
         for (key, property) in translation.settings {
             let origin = self.said.plain.get(key.as_str()).map(|setting| &setting.origin);
             if keys::listeners::is_shared(&key) || !matches!(origin, Some(Origin::Environment(_) | Origin::Flag(_))) {

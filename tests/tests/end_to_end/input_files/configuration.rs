@@ -101,3 +101,21 @@ async fn a_configuration_from_a_pipe_survives_a_reload() -> Result<()> {
     ensure!(!broker.log().contains("take effect after a restart"), "{}", broker.log());
     broker.terminate().await
 }
+
+#[tokio::test]
+async fn a_member_of_a_replica_set_has_its_own_defaults_and_keys() {
+    let (url, lossless) = ("cluster.postgres = 'postgresql://me:hunter2@db/sets'", "cluster.postgres.lossless = true");
+    let quoted = format!("{url}\n\"cluster.postgres.lossless\" = true");
+    let variables = &[("PILLION_KAFKA_ENVIRONMENT", "true"), ("KAFKA_CREATE_TOPICS", "orders:1:3")];
+    let member = Run { files: &[("p.toml", quoted.as_bytes())], variables, ..Run::default() };
+    member.config(&[]).await.has(&[("cluster.postgres.lossless", "true"), ("cluster.postgres", "********")]);
+    for (flags, expected) in [(&[][..], "pause"), (&["--set", "on.failure=stop"], "stop")] {
+        let all = member.pillion(&[&["config", "--json", "--config", "p.toml"], flags].concat()).await;
+        all.has(&[("on.failure", expected)]);
+    }
+    for (file, key) in [([url, lossless], "cluster.postgres.lossless"), ([lossless, url], "cluster.postgres")] {
+        let outcome = config_of("p.toml", file.join("\n")).await;
+        outcome.fails_with(&[&format!("put this key in quotes: \"{key}\"")]);
+        assert!(!outcome.stderr.contains("hunter2"));
+    }
+}
