@@ -99,6 +99,16 @@ impl LogMemory {
         }
     }
 
+    /// Forgets the idle producers in a follower's copy of old batches, which may name far more than its leader ever had
+    /// at once. It has to trust the records' timestamps, so it does nothing to a follower that keeps up.
+    pub(super) fn bound_copied_producers(&self, state: &mut State, now_ms: i64) {
+        self.recharge(state);
+        if self.limits.is_some_and(|limits| self.producers.load(Ordering::Relaxed) >= 2 * limits.producers) {
+            state.log.producers_mut().expire(now_ms, PRODUCER_IDLE_MS);
+            self.recharge(state);
+        }
+    }
+
     /// Applies the limits on segments and index entries to the log's next append.
     pub(super) fn prepare_append(&self, state: &mut State) {
         let Some(limits) = self.limits else { return };

@@ -1,6 +1,6 @@
 //! Reading a partition: what is in memory under its lock, what must come from the disk without.
 
-use super::{AppendError, Isolation, Partition, PartitionOffsets, State};
+use super::{AppendError, Isolation, Partition, PartitionOffsets, ReplicaLog, State};
 use crate::storage::log::{
     AbortedTransaction, LogError, LogPosition, LogSlice, LogView, ReadFrom, TimestampedOffset, Viewed,
 };
@@ -46,6 +46,7 @@ impl Partition {
         isolation: Isolation,
     ) -> Result<Option<LogSlice>, LogError> {
         self.read_below(offset, bytes_max, from, |state| (state.high_watermark, state.unstable_from(isolation)))
+            .inspect_err(|error| self.read_failed(error))
     }
 
     /// As [`Partition::read`], below the position that `bounds` returns, or below its offset if it returns one.

@@ -114,6 +114,9 @@ pub(crate) trait ReplicaLog: Send + Sync {
     /// [`LogError::NotCached`] from memory, [`LogError::OffsetOutOfRange`] if the log start has just passed `offset`.
     fn read_for_follower(&self, offset: i64, bytes_max: usize, from: ReadFrom) -> Result<Option<LogSlice>, LogError>;
 
+    /// Leader: records the error of a read. Damage counts as a failed log, so that a member with a better copy takes over.
+    fn read_failed(&self, error: &LogError);
+
     /// Applies a change of the hub's awaited followers or phase: moves the high watermark, or fails all waiters.
     fn refresh(&self);
 

@@ -194,7 +194,7 @@ impl Shared {
                 contact_due = now + session_timeout / CONTACTS_PER_TIMEOUT;
                 (self.events)(FetchEvent::Contact);
             }
-            self.broker.partitions.dirty.below_limit(frame.len()).await;
+            self.await_syncs(frame.len()).await;
             if copier.may_block(&updates) {
                 copier = self.blocking(copier, |copier| copier.apply(updates)).await?;
             } else {
@@ -211,6 +211,15 @@ impl Shared {
             }
         }
         Ok(())
+    }
+
+    /// Waits while too many bytes, or too many small appends, are not synced.
+    async fn await_syncs(&self, bytes: usize) {
+        let partitions = &self.broker.partitions;
+        partitions.dirty.below_limit(bytes).await;
+        while partitions.replication.as_ref().is_some_and(|hub| hub.has_too_many_waiters()) {
+            tokio::time::sleep(RETRY_DELAY_MIN).await;
+        }
     }
 
     async fn blocking(

@@ -257,11 +257,11 @@ impl Leader {
         match session.plan(key, log.as_deref())? {
             Step::Send(update) => return Some(update),
             Step::SendOffsets => {}
-            Step::Read(offset) => match batches.read(log.clone()?, offset, &self.tasks).await {
-                Ok(found) => read = found.map(|(records, next_offset)| (offset..next_offset, records)),
+            Step::Read(start) => match batches.read(log.clone()?, start, &self.tasks).await {
+                Ok(found) => read = found.map(|(records, next_offset)| (start.offset..next_offset, records)),
                 // The next heartbeat visits the log again.
                 Err(LogError::OffsetOutOfRange { .. } | LogError::Deleted) => {}
-                Err(error) => self.read_failed(key, &error),
+                Err(error) => self.read_failed(key, log.as_deref()?, &error),
             },
         }
         let mut positions = log?.positions().ok()?;
@@ -272,7 +272,8 @@ impl Leader {
         session.sending(key, offsets, records, positions)
     }
 
-    fn read_failed(&self, key: LogKey, error: &LogError) {
+    fn read_failed(&self, key: LogKey, log: &dyn ReplicaLog, error: &LogError) {
+        log.read_failed(error);
         if self.warnings.is_due() {
             let (log, error) = (messages::log_name(&self.broker, key), pillion_trace_context::causes::text(error));
             tracing::error!(log, error, "cannot read a log for a follower. Check the disk");
@@ -297,15 +298,15 @@ impl Leader {
         self.followers.lock().get(&node_id)?.session.clone()
     }
 
+    /// A log that followers must copy. They may already have deleted a topic that a gated leader still has.
     fn log(&self, (topic_id, partition): LogKey) -> Option<Arc<dyn ReplicaLog>> {
-        self.broker.replica_log(topic_id, partition)
+        self.broker.replica_log(topic_id, partition).filter(|_| !self.broker.catalogue.is_deleted_in_tail(topic_id))
     }
 
-    /// The logs that a follower must copy. It may already have deleted topics that a gated leader still has.
     fn logs(&self) -> Vec<LogKey> {
         let topics = self.broker.topics.snapshot();
-        let kept = topics.all().filter(|topic| !self.broker.catalogue.is_deleted_in_tail(topic.id));
-        let partitions = kept.flat_map(|topic| topic.partitions.iter().map(|partition| (topic.id, partition.index())));
+        let partitions =
+            topics.all().flat_map(|topic| topic.partitions.iter().map(|partition| (topic.id, partition.index())));
         [CATALOGUE].into_iter().chain(partitions).collect()
     }
 }

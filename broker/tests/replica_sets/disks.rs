@@ -76,3 +76,19 @@ fn a_followers_truncated_log_is_copied_again() {
 fn a_followers_missing_log_is_copied_again() {
     is_copied_again(|set, node| set.disk(node).remove(Path::new(PARTITION)).expect("it can be removed"));
 }
+
+#[test]
+fn a_leader_that_cannot_serve_a_copy_hands_over_and_copies_the_log_again() {
+    let mut set = Set::formed(3, &[]);
+    set.produce("first");
+    set.produce("second");
+    let (leader, follower) = (set.leader(), set.followers()[0]);
+    set.disk(leader).flip_bit(Path::new(PARTITION).join("00000000000000000000.log"), 62, 0).expect("it exists");
+    set.kill(follower);
+    set.wipe(follower);
+    set.start(follower);
+    set.wait_for("another leader", || set.serving().filter(|node| *node != leader));
+    set.await_equal_replicas();
+    set.await_in_sync(&[1, 2, 3]);
+    assert_eq!(set.values(), ["first", "second"]);
+}

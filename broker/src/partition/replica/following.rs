@@ -50,6 +50,19 @@ impl ReplicaLog for Partition {
         self.read_below(offset, bytes_max, from, |state| (state.log.end(), None))
     }
 
+    fn read_failed(&self, error: &LogError) {
+        let Some(hub) = self.shared.replication.as_ref().filter(|_| error.is_damage()) else { return };
+        let Ok(mut state) = self.replica_state() else { return };
+        if hub.phase() != LeaderPhase::Ended && !state.log.is_damaged() {
+            tracing::error!(
+                topic = %self.topic, partition = self.index, error = pillion_trace_context::causes::text(error),
+                "this replica cannot be read. It is copied again once another member leads"
+            );
+            state.log.mark_damaged();
+            hub.report_failed_log();
+        }
+    }
+
     fn refresh(&self) {
         let mut state = self.state.lock();
         let ready = match self.shared.replication.as_ref().map(|hub| hub.phase()) {
@@ -85,6 +98,7 @@ impl ReplicaLog for Partition {
         } else if bytes > 0 {
             state.appended_records += records.unsigned_abs();
             self.shared.metrics.appended_records.add(records.unsigned_abs());
+            self.shared.memory.bound_copied_producers(&mut state, now_ms);
             self.appended(state, bytes, records, now_ms, Hurry::Now);
             if self.shared.memory.wants_eviction() {
                 self.shared.maintenance.resources_low();
@@ -94,11 +108,11 @@ impl ReplicaLog for Partition {
     }
 
     fn when_synced(&self, offset: i64, completion: Completion) {
-        match self.follower_state() {
-            Ok(mut state) if state.durable.offset < offset => {
-                state.waiters.await_offset(offset, Turn::InOrder, completion);
+        match (self.follower_state(), &self.shared.replication) {
+            (Ok(mut state), Some(hub)) if state.durable.offset < offset => {
+                state.waiters.await_offset(offset, Turn::InOrder, hub.count_waiter(completion));
             }
-            other => completion(other.map(drop)),
+            (other, _) => completion(other.map(drop)),
         }
     }
 
@@ -170,10 +184,12 @@ impl Partition {
             }
             let mut state = self.follower_state()?;
             state.planned_start = None;
-            let (end_offset, is_listed) = (end_of(&state.log)?, state.log.next_offset() > 0);
+            let end_offset = end_of(&state.log)?;
+            // The files claim no more than these offsets, which only grow. No log start is above the committed offset.
+            let claimed = state.log.recovery_point().max(state.committed()).max(state.log.cleaned_offset());
+            state.replica.iter_mut().for_each(|one| one.rewind = Some(Rewind { log_start_offset: offset, end_offset }));
             drop(state);
-            set_rewind(Some(Rewind { log_start_offset: offset, end_offset }));
-            if is_listed {
+            if claimed > end_offset {
                 write_checkpoints().map_err(|source| self.state.lock().log.failed(source))?;
             }
             self.replace_log(shorten)
@@ -193,7 +209,7 @@ impl Partition {
         state.durable = end;
         state.replica.iter_mut().for_each(|replica| replica.recovered_end = end.offset);
         state.log.producers_mut().touch_all(now_ms());
-        self.shared.memory.recharge(&mut state);
+        self.shared.memory.bound_copied_producers(&mut state, now_ms());
         if let Err(error) = &shortened {
             self.go_offline_with(state, &pillion_trace_context::causes::text(error), checkpoint);
         }

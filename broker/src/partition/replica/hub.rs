@@ -13,7 +13,7 @@ use super::LogKey;
 use crate::partition::Completion;
 
 /// The completions that may wait for commits before producers are refused. A request that has timed out leaves its
-/// completion behind, so the requests in flight are no bound.
+/// completion behind, so the requests in flight are no bound. A follower stops copying while as many wait for syncs.
 pub(super) const WAITERS_MAX: usize = 32 * 1024;
 
 /// What a leader's logs may do. A follower's hub stays `Gated` until it has `Ended`.
@@ -165,7 +165,7 @@ impl ReplicationHub {
         self.has_failed_log.subscribe()
     }
 
-    pub(super) fn has_too_many_waiters(&self) -> bool {
+    pub(crate) fn has_too_many_waiters(&self) -> bool {
         self.waiters.load(Ordering::Relaxed) >= WAITERS_MAX
     }
 

@@ -147,6 +147,12 @@ impl Partition {
         }
     }
 
+    /// Whether the replica must be discarded and copied again.
+    pub(crate) fn is_damaged(&self) -> bool {
+        let state = self.state.lock();
+        state.unreadable.is_some() || state.log.is_damaged()
+    }
+
     /// The high watermark to remember across a restart; 0 on a single node.
     pub(crate) fn committed_checkpoint(&self) -> i64 {
         self.state.lock().committed_checkpoint()
@@ -167,6 +173,9 @@ impl Partition {
                 self.go_offline(&format!("the log ends at offset {end} but was committed up to {high_watermark}"));
             }
             return;
+        }
+        if state.log.is_damaged() {
+            replica.hub.report_failed_log();
         }
         state.set_committed(high_watermark.max(state.log.log_start_offset()));
         let saved = state.log.forget_lost_epochs();

@@ -11,6 +11,7 @@ use std::task::{Context, Poll, Waker};
 use pillion_wire::records::{BatchProducer, STAMPED_BYTES};
 
 use super::*;
+use crate::partition::tests::batch as old_batch;
 use crate::partition::{Isolation, Partition};
 use crate::storage::disk::Disk;
 use node::{DIRECTORY, Link, Node, ROOT, Role, batch, config};
@@ -277,4 +278,60 @@ fn a_failed_sync_and_lost_committed_records_are_reported() {
         shortened.crash(0, Role::Follower);
         assert!(*shortened.hub.failed_log().borrow() && shortened.partition.is_offline());
     }
+}
+
+#[test]
+fn a_failed_read_counts_as_a_failed_log_until_the_replica_is_replaced() {
+    let mut node = Node::leader(config(false), &[]);
+    overwrite(&node, 2);
+    let read = |node: &Node, offset| node.partition.read(offset, 1, ReadFrom::Disk, Isolation::ReadUncommitted);
+    let has_failed = |node: &Node| (*node.hub.failed_log().borrow(), node.partition.is_damaged());
+    assert!(read(&node, 3).is_err());
+    assert_eq!(has_failed(&node), (false, false));
+    node.disk.fail_reads_of(DIRECTORY, true);
+    assert!(read(&node, 0).is_err());
+    node.disk.fail_reads_of(DIRECTORY, false);
+    assert!(read(&node, 0).is_ok(), "it may be the only copy, so it is still served");
+    assert_eq!(has_failed(&node), (true, true));
+    node.restart(Role::Follower);
+    assert_eq!(has_failed(&node), (true, true));
+    Arc::clone(&node.partition).restart_at(0, &|| node.write_checkpoints()).expect("restarts");
+    node.restart(Role::Follower);
+    assert_eq!(has_failed(&node), (false, false));
+}
+
+#[test]
+fn a_follower_that_copies_old_batches_keeps_only_recent_producers_and_open_transactions() {
+    let large = crate::storage::log::LogConfig::default();
+    let (leader, follower) = (Node::leader(large, &[]), Node::new(large, Role::Follower));
+    leader.produce_in_transaction(0, &[(0, Some(0))]);
+    for id in 1..=3_000 {
+        let producer = Some(BatchProducer { id, epoch: 0, base_sequence: 0, transactional: id == 1 });
+        let (bytes, header) = if id == 2 { batch(&[(0, None)], producer) } else { old_batch(producer) };
+        leader.partition.append_unhurried(&bytes, header).expect("appends");
+    }
+    follower.copy(&leader.read(0, 1 << 22), 0).expect("copies");
+    assert_eq!(Vec::from_iter(follower.partition.producers().iter().map(|one| one.producer_id)), [0, 1, 2]);
+}
+
+#[test]
+fn a_follower_counts_the_copies_that_wait_for_a_sync() {
+    let (leader, follower) = (Node::leader(config(false), &[]), follower(false));
+    overwrite(&leader, 1);
+    let held = follower.disk.hold_syncs_of(ROOT);
+    Arc::clone(&follower.partition).append_copies(&leader.read(0, 1), 0).expect("copies");
+    (0..hub::WAITERS_MAX).for_each(|_| follower.partition.when_synced(1, Box::new(drop)));
+    assert!(follower.hub.has_too_many_waiters());
+    held.release();
+    node::wait_until(|| !follower.hub.has_too_many_waiters());
+}
+
+#[test]
+fn a_truncation_above_all_checkpointed_offsets_writes_no_checkpoints() {
+    let (leader, mut follower) = (Node::leader(config(false), &[3]), follower(false));
+    overwrite(&leader, 3);
+    follower.follow(&leader, 2).expect("follows");
+    Arc::clone(&follower.partition).truncate(1, 2, false, &|| panic!("they are written")).expect("truncates");
+    follower.crash(0, Role::Follower);
+    assert_eq!(follower.batches(), leader.batches()[..2]);
 }

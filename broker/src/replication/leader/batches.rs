@@ -13,6 +13,15 @@ use crate::storage::log::{LogError, ReadFrom};
 /// The bytes of batches in one message. Its last batch may exceed this.
 const FETCH_BYTES: usize = 1 << 20;
 
+/// The offset from which a follower gets its next batches.
+#[derive(Clone, Copy)]
+pub(super) struct ReadStart {
+    pub(super) offset: i64,
+    /// Whether the follower has opened the log here. It does so at a corrupt batch that it has refused, so the leader
+    /// verifies this one batch, and leaves all other checksums to the follower.
+    pub(super) is_first: bool,
+}
+
 /// A buffer that is reused from message to message, because fresh memory costs more than the copy into it.
 #[derive(Default)]
 pub(super) struct BatchBuffer {
@@ -44,17 +53,17 @@ impl BatchBuffer {
         self.memory.shrink_to_fit();
     }
 
-    /// Adds whole batches from `offset` on. Returns their place in the buffer and the offset after them.
+    /// Adds whole batches from `start` on. Returns their place in the buffer and the offset after them.
     pub(super) async fn read(
         &mut self,
         log: Arc<dyn ReplicaLog>,
-        offset: i64,
+        start: ReadStart,
         tasks: &TaskTracker,
     ) -> Result<Option<(Records, i64)>, LogError> {
-        match self.read_from(&*log, offset, ReadFrom::Memory) {
+        match self.read_from(&*log, start, ReadFrom::Memory) {
             Err(LogError::NotCached) => {
                 let mut buffer = std::mem::take(self);
-                let read = tasks.spawn_blocking(move || (buffer.read_from(&*log, offset, ReadFrom::Disk), buffer));
+                let read = tasks.spawn_blocking(move || (buffer.read_from(&*log, start, ReadFrom::Disk), buffer));
                 // The task fails only when the runtime shuts down, and then nothing more is sent.
                 let Ok((found, buffer)) = read.await else { return std::future::pending().await };
                 *self = buffer;
@@ -67,7 +76,7 @@ impl BatchBuffer {
     fn read_from(
         &mut self,
         log: &dyn ReplicaLog,
-        offset: i64,
+        ReadStart { offset, is_first }: ReadStart,
         from: ReadFrom,
     ) -> Result<Option<(Records, i64)>, LogError> {
         let Some(slice) = log.read_for_follower(offset, FETCH_BYTES - self.length, from)? else { return Ok(None) };
@@ -92,7 +101,7 @@ impl BatchBuffer {
         {
             (length, next_offset) = (length + header.size(), header.next_offset());
         }
-        if next_offset <= offset {
+        if next_offset <= offset || is_first && BatchHeader::verify(&bytes[..length]).is_err() {
             return Err(failed(io::Error::other(format!("the batch at offset {offset} is corrupt"))));
         }
         (self.length, self.is_full) = (start + length, end >= FETCH_BYTES);

@@ -9,6 +9,7 @@ use pillion_wire::Records;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use super::batches::ReadStart;
 use crate::partition::{Agreement, FetchPosition, FollowerSession, LogKey, ReplicaLog, ReplicaPositions};
 use crate::replication::messages::{CATALOGUE, Report, Update, is_later};
 
@@ -44,6 +45,8 @@ enum Stage {
 
 struct Stream {
     acknowledged: FetchPosition,
+    /// The offset at which the follower opened the log.
+    first_offset: i64,
     next_offset: i64,
     /// The last high watermark and log start that were sent, as far as the follower had synced and could adopt them.
     adopted: (i64, i64),
@@ -59,8 +62,7 @@ struct Lag {
 /// The next thing to do for a log.
 pub(super) enum Step {
     Send(Update),
-    /// Read from this offset.
-    Read(i64),
+    Read(ReadStart),
     /// Send the high watermark and the log start, if they have moved.
     SendOffsets,
 }
@@ -186,7 +188,8 @@ impl Session {
                 return Some(Step::SendOffsets);
             }
             Stage::Streaming(stream) if stream.next_offset < positions?.log_end_offset => {
-                return Some(Step::Read(stream.next_offset));
+                let offset = stream.next_offset;
+                return Some(Step::Read(ReadStart { offset, is_first: offset == stream.first_offset }));
             }
             Stage::Streaming(_) => return Some(Step::SendOffsets),
             Stage::Unchecked(_) | Stage::Rejected(Agreement::Matches) => return None,
@@ -245,7 +248,8 @@ impl State {
         match (agreement, stage) {
             (Agreement::Matches, Stage::Streaming(stream)) => stream.acknowledged = position,
             (Agreement::Matches, stage) => {
-                let stream = Stream { acknowledged: position, next_offset: position.offset, adopted: (-1, -1) };
+                let (first_offset, next_offset) = (position.offset, position.offset);
+                let stream = Stream { acknowledged: position, first_offset, next_offset, adopted: (-1, -1) };
                 *stage = Stage::Streaming(stream);
             }
             (_, stage) => *stage = Stage::Rejected(agreement),

@@ -30,11 +30,11 @@ struct Node {
 }
 
 impl Node {
-    fn new(hub: &Arc<ReplicationHub>, role: CatalogueRole) -> Self {
-        let (disk, root) = (SimulatedDisk::new(), Path::new("/data"));
+    fn new(disk: SimulatedDisk, hub: &Arc<ReplicationHub>, role: CatalogueRole) -> Self {
+        let root = Path::new("/data");
         disk.create_directory(root).unwrap();
         let (config, files) = (BrokerConfig::new(root, ""), Arc::new(OpenFiles::new(Arc::new(disk.clone()), 64)));
-        let catalogue = Catalogue::open_replica(&files, root, true, Arc::clone(hub), role).unwrap();
+        let catalogue = Catalogue::open_replica(&files, root, false, Arc::clone(hub), role).unwrap();
         let shared = Arc::new(PartitionShared {
             files,
             scheduler: SyncScheduler::default(),
@@ -92,13 +92,21 @@ struct Pair {
 
 impl Pair {
     async fn start() -> Self {
+        Self::gated(SimulatedDisk::new(), EPOCH).await.serving()
+    }
+
+    fn serving(self) -> Self {
+        self.hub.set_phase(LeaderPhase::Serving);
+        self.leader.broker.refresh_replicas();
+        self.leader.broker.apply_committed_catalogue().unwrap();
+        self
+    }
+
+    async fn gated(disk: SimulatedDisk, epoch: i32) -> Self {
         let hub = ReplicationHub::leader(Vec::new());
-        let role = CatalogueRole::Leader { epoch: EPOCH, commit_timeout: LONG, end_term: CancellationToken::new() };
-        let (leader, follower) =
-            (Node::new(&hub, role), Node::new(&ReplicationHub::follower(), CatalogueRole::Follower));
-        hub.set_phase(LeaderPhase::Serving);
-        leader.broker.refresh_replicas();
-        leader.broker.apply_committed_catalogue().unwrap();
+        let role = CatalogueRole::Leader { epoch, commit_timeout: LONG, end_term: CancellationToken::new() };
+        let leader = Node::new(disk, &hub, role);
+        let follower = Node::new(SimulatedDisk::new(), &ReplicationHub::follower(), CatalogueRole::Follower);
         let service = Leader::new(Arc::clone(&leader.broker), Arc::clone(&hub), EPOCH, LONG);
         service.set_followers(&[Follower { node_id: 2, directory_id: peer(2).directory_id, failure: None }]);
         let (endpoint, listener) = Service { tls: None, leader: Some(Arc::clone(&service)) }.start().await;
@@ -294,4 +302,42 @@ async fn a_fetcher_tells_a_silent_leader_from_a_dead_one() {
     until("the leader has responded", || has(FetchEvent::Contact)).await;
     pair.listener.abort();
     until("the refusal is reported", || has(FetchEvent::Refused)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_gated_leader_does_not_wait_for_a_topic_that_its_log_deletes() {
+    let old = Pair::gated(SimulatedDisk::new(), EPOCH - 1).await.serving();
+    let topic = old.create("orders", 1).await;
+    old.append("orders", 0, 10).await;
+    old.hub.set_awaited(vec![2]);
+    let (broker, end) = (Arc::clone(&old.leader.broker), old.leader.broker.catalogue.end_offset());
+    let deletion = tokio::task::spawn_blocking(move || broker.delete_topic("orders").is_ok());
+    until("the deletion is appended", || old.leader.broker.catalogue.end_offset() > end).await;
+    old.hub.set_phase(LeaderPhase::Ended);
+    old.leader.broker.refresh_replicas();
+    assert!(!deletion.await.unwrap());
+
+    let pair = Pair::gated(old.leader.disk.clone(), EPOCH).await;
+    pair.leader.broker.topics.add([topic]);
+    let _held = pair.follower.disk.hold_syncs_of("/data/orders-0");
+    let _fetcher = pair.follow();
+    until("the follower has the topic", || pair.follower.partition("orders", 0).is_some()).await;
+    pair.service.row_settled();
+    until("it has deleted the topic", || pair.follower.partition("orders", 0).is_none()).await;
+    until("the gate may open", || pair.progress().is_some_and(|progress| progress.is_at_log_end)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_batch_that_a_follower_refuses_counts_as_a_failed_log_of_the_leader() {
+    let pair = Pair::start().await;
+    pair.create("orders", 1).await;
+    for _ in 0..2 {
+        pair.append("orders", 0, 100).await;
+    }
+    let last_byte = pair.leader.content("orders", 0).len() as u64 - 1;
+    pair.leader.disk.flip_bit("/data/orders-0/00000000000000000000.log", last_byte, 0).unwrap();
+    let _fetcher = pair.follow();
+    until("the leader has noticed", || *pair.hub.failed_log().borrow()).await;
+    assert!(pair.leader.partition("orders", 0).unwrap().is_damaged());
+    assert_eq!(pair.follower.partition("orders", 0).unwrap().offsets().log_end_offset, 1);
 }

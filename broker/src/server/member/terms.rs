@@ -133,7 +133,7 @@ impl Terms {
     async fn rebuild(&mut self) {
         self.reopen().await;
         let Some(topics) = self.current.as_ref().map(|term| term.state().topics.snapshot()) else { return };
-        let damaged = topics.all().flat_map(|topic| &topic.partitions).filter(|partition| partition.is_offline());
+        let damaged = topics.all().flat_map(|topic| &topic.partitions).filter(|partition| partition.is_damaged());
         let damaged: Vec<_> = damaged.map(|partition| (Arc::clone(partition.topic()), partition.index())).collect();
         drop(topics);
         if damaged.is_empty() {

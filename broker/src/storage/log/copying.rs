@@ -15,6 +15,8 @@ use super::{Log, LogError, ReadFrom};
 
 /// The file that holds a [`CleanedOffset`].
 pub(crate) const CLEANED_OFFSET: &str = "replica-cleaned-offset";
+/// An empty file in the directory of a replica that could not be read. The log is then replaced by a new copy.
+pub(super) const DAMAGED: &str = "replica-damaged";
 
 /// Why the leader's bytes were refused.
 #[derive(Debug, Error)]
@@ -202,6 +204,17 @@ impl Log {
         self.producers.note(header);
         self.producers.touch(header.producer_id, now_ms);
         Ok(())
+    }
+
+    /// Whether a read of this replica has failed, also before it was opened.
+    pub(crate) fn is_damaged(&self) -> bool {
+        self.is_damaged
+    }
+
+    /// Records that this replica cannot be read. The file needs no sync, because the next read finds the damage again.
+    pub(crate) fn mark_damaged(&mut self) {
+        self.is_damaged = true;
+        let _ = self.files.disk().open(&self.files.path_of(DAMAGED));
     }
 
     /// Saves the leader epochs of a log that was just opened, if its file lists some that a crash has lost. A follower

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use thiserror::Error;
 
+use crate::storage::disk::is_out_of_descriptors;
+
 /// A log that could not do what was asked.
 #[derive(Debug, Error)]
 pub enum LogError {
@@ -56,4 +58,16 @@ pub enum LogError {
     /// The topic was deleted: its files' names may be another's by now.
     #[error("the topic was deleted")]
     Deleted,
+}
+
+impl LogError {
+    /// Whether a read has failed because of the log's files, and not for lack of a resource.
+    pub(crate) fn is_damage(&self) -> bool {
+        match self {
+            Self::Io { source, .. } => {
+                !is_out_of_descriptors(source) && source.kind() != std::io::ErrorKind::OutOfMemory
+            }
+            other => matches!(other, Self::Damaged { .. }),
+        }
+    }
 }

@@ -108,6 +108,8 @@ pub(crate) struct Log {
     roll_bytes_min: u64,
     /// See [`Log::snapshot_retries`].
     snapshots_retries: bool,
+    /// See [`Log::mark_damaged`].
+    is_damaged: bool,
 }
 
 impl Log {
@@ -130,6 +132,7 @@ impl Log {
             topic_id,
             roll_bytes_min: 0,
             snapshots_retries: false,
+            is_damaged: false,
         }
     }
 

@@ -74,6 +74,7 @@ impl Log {
         let start = opening.log_start_offset.max(found.bases.first().copied().unwrap_or(0));
         let first_offset = found.bases.first().copied().unwrap_or(start);
         log.compaction.set_cleaned_to(opening.cleaned_to);
+        log.is_damaged = found.is_damaged;
         if found.has_cleaned_offset {
             log.cleaned = CleanedOffset::load(&log.files).map_err(failed)?;
         }

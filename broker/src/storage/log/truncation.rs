@@ -1,7 +1,7 @@
 //! Shortening a follower's log to what it shares with its leader.
 //!
-//! The caller first lowers the log's offsets in the checkpoint files, and makes sure that the journal has no entry for
-//! it and that nothing else uses its files. Bytes are then removed from the end backwards, each step durably, so a crash
+//! The caller makes sure that the checkpoint files claim nothing that goes, that the journal has no entry for the log,
+//! and that nothing else uses its files. Bytes are then removed from the end backwards, each step durably, so a crash
 //! leaves a prefix of the old log. Recovery rebuilds the indexes, producers and leader epochs.
 
 use std::io;
@@ -44,7 +44,7 @@ impl Log {
         let Some(end) = self.end_after_truncation(offset)? else { return self.restart_at(offset, now_ms) };
         let opening = Opening {
             clean: false,
-            recovery_point: self.recovery_point().min(end.offset),
+            recovery_point: self.recovery_point.checkpointed().min(end.offset),
             // No checkpoint file covers the catalogue.
             is_known: !self.topic_id.is_nil(),
             log_start_offset: self.log_start_offset(),

@@ -64,6 +64,13 @@ impl ReplicaLog for CatalogueReplica {
         log.segments().read(offset, log.end(), bytes_max.min(READ_BYTES_MAX), from)
     }
 
+    fn read_failed(&self, error: &LogError) {
+        // The next term reads the whole log, and so finds the damage again.
+        if error.is_damage() {
+            self.hub.report_failed_log();
+        }
+    }
+
     fn refresh(&self) {
         self.advance(&mut self.progress.lock());
     }

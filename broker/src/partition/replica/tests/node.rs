@@ -133,6 +133,7 @@ impl Node {
         };
         let (mut broker, scheduler) = (BrokerConfig::new(ROOT, ""), SyncScheduler::default());
         broker.journal_bytes = Some(1);
+        broker.set("memory.budget.bytes", "8388608").expect("is valid");
         let shared = Arc::new(PartitionShared {
             journal: Journal::of(&broker, &files, &scheduler),
             files,
@@ -140,7 +141,7 @@ impl Node {
             dirty: Default::default(),
             deferred: DeferredSyncs::default(),
             space: SpaceGuard::new(ROOT.into(), Some(0)),
-            memory: LogMemory::default(),
+            memory: LogMemory::new(&broker),
             decompression: Default::default(),
             durability: Durability::Sync,
             metrics: Arc::default(),

@@ -37,6 +37,8 @@ pub(super) struct Found {
     pub(super) sync_failed: bool,
     /// Whether a replica has recorded its cleaned offset.
     pub(super) has_cleaned_offset: bool,
+    /// Whether a read of the replica has failed.
+    pub(super) is_damaged: bool,
     /// Base offsets of segments that earlier starts put aside, ascending.
     pub(super) quarantined: Vec<i64>,
 }
@@ -77,6 +79,7 @@ impl Found {
             found.has_epochs |= entry.name == super::super::checkpoint::LEADER_EPOCHS;
             found.sync_failed |= entry.name == SYNC_FAILED;
             found.has_cleaned_offset |= entry.name == super::super::copying::CLEANED_OFFSET;
+            found.is_damaged |= entry.name == super::super::copying::DAMAGED;
             if entry.name.ends_with(".tmp") {
                 files.disk().remove(&entry.path)?;
                 continue;
