@@ -109,7 +109,7 @@ impl Partition {
         self.shared.dirty.add(size);
         self.shared.space.consume(size);
         self.shared.memory.recharge(&mut state);
-        state.announce(matches!(hurry, Hurry::Now));
+        state.announce(false);
         let (ready, wants_sync) = match self.shared.durability {
             Durability::Sync => (Ready::default(), matches!(hurry, Hurry::Now)),
             Durability::Async => {
@@ -125,6 +125,9 @@ impl Partition {
         drop(state);
         if schedule {
             self.request_sync();
+        }
+        if matches!(hurry, Hurry::Now) {
+            self.request_copies();
         }
         ready.run();
         if is_listed || self.shared.dirty.is_near_limit() {

@@ -3,16 +3,18 @@
 //! The journal takes the coordinators' partitions, and partitions that one request writes to together. A lone partition
 //! syncs its segment, which is as quick and writes the bytes once.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-use crate::partition::Partition;
 use crate::partition::sync::SyncJob;
+use crate::partition::{Partition, ReplicationHub};
 
 thread_local! {
     /// The partitions of this thread's open group.
     static GROUP: RefCell<Option<Vec<Arc<Partition>>>> = const { RefCell::new(None) };
+    /// The hub whose followers are woken when that group ends.
+    static HUB: Cell<Option<Arc<ReplicationHub>>> = const { Cell::new(None) };
 }
 
 /// Holds back the syncs that this thread's appends request until it is dropped, so that they share one round.
@@ -41,6 +43,7 @@ impl Drop for SyncGroup {
     fn drop(&mut self) {
         if self.is_outermost {
             start_syncs(GROUP.take().unwrap_or_default());
+            HUB.take().inspect(|hub| hub.wake_followers());
         }
     }
 }
@@ -58,6 +61,14 @@ impl Partition {
     pub(in crate::partition) fn request_sync(self: &Arc<Self>) {
         let _group = SyncGroup::open();
         GROUP.with_borrow_mut(|group| group.get_or_insert_default().push(Arc::clone(self)));
+    }
+
+    /// Wakes a leader's followers once the open group ends, so that its appends share one message and one sync there too.
+    pub(in crate::partition) fn request_copies(&self) {
+        if let Some(hub) = self.shared.replication.as_ref().filter(|hub| hub.is_leader()) {
+            let _group = SyncGroup::open();
+            HUB.set(Some(Arc::clone(hub)));
+        }
     }
 
     /// Queues a sync of the partition's own files. The caller has set `sync_queued`.

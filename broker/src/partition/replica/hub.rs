@@ -151,7 +151,7 @@ impl ReplicationHub {
         }
     }
 
-    pub(super) fn wake_followers(&self) {
+    pub(in crate::partition) fn wake_followers(&self) {
         self.sessions.lock().iter().for_each(|session| session.wake.notify_one());
     }
 

@@ -335,3 +335,17 @@ fn a_truncation_above_all_checkpointed_offsets_writes_no_checkpoints() {
     follower.crash(0, Role::Follower);
     assert_eq!(follower.batches(), leader.batches()[..2]);
 }
+
+#[test]
+fn followers_are_woken_after_all_appends_of_a_group() {
+    let leader = Node::leader(config(false), &[]);
+    let (session, (bytes, header)) = (leader.hub.connect(2), batch(&[(0, Some(0))], None));
+    let is_woken = || pin!(session.changed()).poll(&mut Context::from_waker(Waker::noop())).is_ready();
+    let group = crate::partition::SyncGroup::open();
+    leader.partition.append(&bytes, header).expect("appends");
+    assert!(!is_woken());
+    drop(group);
+    assert!(is_woken());
+    leader.partition.append(&bytes, header).expect("appends");
+    assert!(is_woken());
+}
