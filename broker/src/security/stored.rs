@@ -30,6 +30,7 @@ impl From<&ChangeError> for ErrorCode {
         match error {
             ChangeError::Full(_) => Self::PolicyViolation,
             ChangeError::OverlappingFilters => Self::InvalidRequest,
+            ChangeError::Catalogue(error) if error.is_not_leader() => Self::NotController,
             ChangeError::Catalogue(_) => Self::KafkaStorageError,
         }
     }

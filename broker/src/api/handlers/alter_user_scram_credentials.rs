@@ -15,6 +15,7 @@ use crate::security::authentication::credentials::{Change, Edit};
 use crate::security::authentication::scram::{ITERATIONS_MAX, ITERATIONS_MIN, ScramMechanism};
 use crate::security::{Operation, Resource};
 use crate::state::BrokerState;
+use crate::storage::in_words;
 
 /// The longest user name, and the longest salt.
 const FIELD_BYTES_MAX: usize = 512;
@@ -55,6 +56,9 @@ fn alter(broker: &BrokerState, users: &BTreeMap<&str, Vec<Alteration<'_>>>) -> V
     };
     let outcomes: Vec<_> = users.iter().map(plan).collect();
     let stored = edit.commit(&broker.catalogue, changes).map_err(|error| {
+        if error.is_not_leader() {
+            return (ErrorCode::NotController, in_words(&error));
+        }
         tracing::error!(%error, "cannot store SCRAM credentials");
         (ErrorCode::KafkaStorageError, "cannot write the catalogue; see the broker's log".to_owned())
     });

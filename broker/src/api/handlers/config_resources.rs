@@ -190,6 +190,9 @@ pub(super) fn alter_group<'a>(
     broker.group_configs.alter(&broker.catalogue, group_id, validate_only, change).map_err(|error| match error {
         GroupConfigChangeError::Refused(refusal) => refusal,
         GroupConfigChangeError::Full => (ErrorCode::PolicyViolation, error.to_string()),
+        GroupConfigChangeError::Catalogue(ref cause) if cause.is_not_leader() => {
+            (ErrorCode::NotController, in_words(&error))
+        }
         GroupConfigChangeError::Catalogue(_) => {
             tracing::warn!(error = in_words(&error), "cannot change a group's settings");
             (ErrorCode::KafkaStorageError, in_words(&error))
