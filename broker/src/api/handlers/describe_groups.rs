@@ -10,6 +10,7 @@ use pillion_wire::messages::describe_groups::{DescribedGroup, DescribedGroupMemb
 use pillion_wire::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
 
 use crate::api::dispatch::{Call, Flow};
+use crate::api::replica_set::check_coordinator;
 use crate::coordinator::groups::description::{GroupDescription, MemberDescription};
 use crate::security::{Operation, Resource};
 
@@ -35,10 +36,8 @@ fn describe(call: &Call, group_id: String) -> DescribedGroup {
     if let Err(denied) = call.authorize(Operation::Describe, Resource::Group(&group_id)) {
         return DescribedGroup { error_code: denied.code(), group_id, ..DescribedGroup::default() };
     }
-    let found = call
-        .broker
-        .groups
-        .shard(&group_id)
+    let found = check_coordinator(&call.broker)
+        .and_then(|()| call.broker.groups.shard(&group_id))
         .and_then(|shard| shard.ask(|core, _| (core.describe(&group_id), core.is_modern(&group_id))));
     match found {
         Ok((Some(group), _)) => described(group_id, group),

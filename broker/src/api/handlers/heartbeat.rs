@@ -5,6 +5,7 @@ use std::sync::Arc;
 use pillion_wire::messages::{HeartbeatRequest, HeartbeatResponse};
 
 use crate::api::dispatch::{Call, Flow};
+use crate::api::replica_set::check_coordinator;
 use crate::coordinator::groups::event::Heartbeat;
 use crate::security::{Operation, Resource};
 
@@ -18,7 +19,7 @@ pub(crate) fn handle(call: Call, request: HeartbeatRequest) -> Flow {
         group_instance_id: request.group_instance_id.map(Arc::from),
         generation: request.generation_id,
     };
-    let error = match call.broker.groups.shard(&request.group_id) {
+    let error = match check_coordinator(&call.broker).and_then(|()| call.broker.groups.shard(&request.group_id)) {
         Ok(shard) => shard.heartbeat(&request.group_id, &heartbeat),
         Err(error) => error,
     };

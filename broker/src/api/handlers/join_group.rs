@@ -14,6 +14,7 @@ use uuid::Uuid;
 use crate::accounting::Charge;
 use crate::api::dispatch::{Call, Flow};
 use crate::api::network::Responder;
+use crate::api::replica_set::check_coordinator;
 use crate::coordinator::groups::action::{Answer, JoinAnswer};
 use crate::coordinator::groups::event::{Join, MemberProtocol, WaiterId};
 use crate::security::{Operation, Resource};
@@ -32,7 +33,7 @@ pub(crate) fn handle(call: Call, request: JoinGroupRequest) -> Flow {
     let mut responder = call.responder;
     // The request can wait for other clients, and its group is charged for what it keeps.
     responder.hold(Charge::default());
-    let shard = match call.broker.groups.shard(&group_id) {
+    let shard = match check_coordinator(&call.broker).and_then(|()| call.broker.groups.shard(&group_id)) {
         Ok(shard) => shard,
         Err(error) => {
             answer(responder, version, JoinAnswer::refusal(&member_id, error));

@@ -19,7 +19,7 @@ use uuid::Uuid;
 use super::gathering::Gathering;
 use crate::api::dispatch::{Call, Flow};
 use crate::api::network::Responder;
-use crate::api::replica_set::readable;
+use crate::api::replica_set::{check_coordinator, readable};
 use crate::coordinator::groups::record::CommittedOffset;
 use crate::coordinator::groups::shard::GroupShard;
 use crate::metadata::catalogue::TopicsSnapshot;
@@ -47,8 +47,9 @@ pub(crate) fn handle(call: Call, request: OffsetFetchRequest) -> Flow {
         let gathering = Arc::clone(&gathering);
         let group_id = asked.group.group_id.clone();
         let authorized = access.authorize(Operation::Describe, Resource::Group(&group_id));
-        let shard = authorized.map_err(ErrorCode::from).and_then(|()| call.broker.groups.shard(&group_id));
-        match if is_stable { readable(&call.broker, shard) } else { shard } {
+        let permitted = authorized.map_err(ErrorCode::from).and_then(|()| check_coordinator(&call.broker));
+        let shard = permitted.and_then(|()| call.broker.groups.shard(&group_id));
+        match shard.and_then(|shard| if is_stable { readable(&call.broker, Ok(shard)) } else { Ok(shard) }) {
             Err(error) => gathering.put(position, asked.refused(error)),
             Ok(shard) => {
                 let asked = Arc::new(asked);
