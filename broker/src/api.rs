@@ -6,4 +6,4 @@ mod error_codes;
 mod features;
 mod handlers;
 pub(crate) mod network;
-mod replica_set;
+pub(crate) mod replica_set;

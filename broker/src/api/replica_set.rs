@@ -14,6 +14,8 @@ use crate::state::cluster::{ClusterHandle, Phase};
 
 /// The time for which a member without a leader keeps a connection that sends requests.
 const LEADERLESS_MAX: Duration = Duration::from_secs(3);
+/// The longest time that a request waits in a coordinator while commits are blocked.
+const BLOCKED_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Whether the broker serves as leader: it is not a follower, gated, draining or isolated.
 pub(super) fn is_leader(broker: &BrokerState) -> bool {
@@ -106,6 +108,23 @@ pub(super) fn readable<'a, S: Shard>(
     if is_stuck { Err(ErrorCode::CoordinatorNotAvailable) } else { Ok(shard) }
 }
 
+/// Answers the requests that wait in the coordinators whenever commits are blocked. Each would otherwise hold up the later
+/// responses of its connection until the missing member returns. On a single node it returns at once.
+pub(crate) async fn time_out_coordinators(broker: &BrokerState) {
+    let Some(cluster) = &broker.cluster else { return };
+    loop {
+        let changed = cluster.changed();
+        if commits_blocked(broker) {
+            broker.groups.shards().for_each(Hosted::time_out);
+            broker.transactions.shards().for_each(Hosted::time_out);
+            broker.shares.time_out();
+            let _ = timeout(BLOCKED_WAIT_MAX, changed).await;
+        } else {
+            changed.await;
+        }
+    }
+}
+
 /// Holds a new connection during the first moments of a term, and returns whether to serve it.
 ///
 /// A new leader is about to serve, so waiting saves its clients a backoff. A follower with an outdated catalogue would
@@ -156,7 +175,9 @@ pub(super) async fn admit_request(
 async fn await_catalogue(broker: &BrokerState, cluster: &ClusterHandle) {
     let (mut unapplied, view) = (broker.catalogue.unapplied(), cluster.view());
     if view.leader.is_some() && !view.commits_blocked() {
-        let _ =
-            timeout(broker.config.cluster.session_timeout / 3, unapplied.wait_for(|is_unapplied| !is_unapplied)).await;
+        let applied =
+            timeout(broker.config.cluster.session_timeout / 3, unapplied.wait_for(|is_unapplied| !is_unapplied));
+        // The term's end waits for its connections, and a failover for the term's end.
+        cluster.term_end().run_until_cancelled(applied).await;
     }
 }

@@ -7,8 +7,8 @@ use tokio_util::task::TaskTracker;
 
 use super::listeners::Listeners;
 use super::maintenance::Maintenance;
-use crate::api::connection;
 use crate::api::dispatch::RequestResources;
+use crate::api::{connection, replica_set};
 use crate::coordinator::groups::coordinator::OFFSETS_TOPIC;
 use crate::coordinator::transactions::coordinator::TRANSACTIONS_TOPIC;
 use crate::state::BrokerState;
@@ -37,6 +37,8 @@ impl Serving {
         state.transactions.start(state.topics.by_name(TRANSACTIONS_TOPIC), tasks, stop.clone());
         state.shares.start(tasks, stop.clone());
         tasks.spawn(Arc::clone(state).run_share_upkeep(stop.clone()));
+        let (state, stop) = (Arc::clone(state), stop.clone());
+        tasks.spawn(async move { stop.run_until_cancelled(replica_set::time_out_coordinators(&state)).await });
     }
 
     pub(super) fn start_maintenance(&mut self) {

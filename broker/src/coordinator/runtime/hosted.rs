@@ -161,7 +161,7 @@ impl<S: Shard> Hosted<S> {
             drop(state);
             respond(Err(error));
         } else if must_wait(&state.core) {
-            state.look_when_durable(Box::new(move |core, _| {
+            state.read_when_durable(Box::new(move |core, _| {
                 let seen = core.map(|core| read(core));
                 Box::new(move || respond(seen))
             }));
@@ -182,6 +182,12 @@ impl<S: Shard> Hosted<S> {
             state.take_in(Vec::new())
         };
         self.partition.sync_soon();
+        self.finish(outbox);
+    }
+
+    /// Returns COORDINATOR_NOT_AVAILABLE to every waiting request, as Kafka does when a write times out.
+    pub(crate) fn time_out(self: &Arc<Self>) {
+        let outbox = self.state.lock().time_out(ErrorCode::CoordinatorNotAvailable);
         self.finish(outbox);
     }
 

@@ -37,9 +37,17 @@ pub(super) struct State<S: Shard> {
     pub(super) appended: VecDeque<Appended<S>>,
     /// Number of the last records queued. Numbers have no gaps.
     last_queued: u64,
-    looks: VecDeque<(u64, DeferredLook<S>)>,
+    looks: VecDeque<Look<S>>,
     /// When what was appended and could wait is to be synced.
     pub(super) sync_at: Option<MonotonicMs>,
+}
+
+/// A look that waits until the records up to number `after` are durable.
+struct Look<S: Shard> {
+    after: u64,
+    /// Whether it only reads for a request, so that it may time out.
+    is_read: bool,
+    run: DeferredLook<S>,
 }
 
 /// Records on their way into the log, with their number.
@@ -123,7 +131,22 @@ impl<S: Shard> State<S> {
 
     /// Looks at the shard once all that has been queued is durable, with the next [`State::take_in`] at the earliest.
     pub(super) fn look_when_durable(&mut self, look: DeferredLook<S>) {
-        self.looks.push_back((self.last_queued, look));
+        self.looks.push_back(Look { after: self.last_queued, is_read: false, run: look });
+    }
+
+    /// As [`State::look_when_durable`], for a look that [`State::time_out`] may refuse.
+    pub(super) fn read_when_durable(&mut self, look: DeferredLook<S>) {
+        self.looks.push_back(Look { after: self.last_queued, is_read: true, run: look });
+    }
+
+    /// Refuses every waiting request with `error`. Their records stay on their way, and may still become durable.
+    pub(super) fn time_out(&mut self, error: ErrorCode) -> Outbox<S> {
+        let (reads, others): (VecDeque<_>, _) = self.looks.drain(..).partition(|look| look.is_read);
+        self.looks = others;
+        let mut outbox = self.take_in(Vec::new());
+        outbox.calls.extend(reads.into_iter().map(|read| (read.run)(Err(error), &mut Vec::new())));
+        outbox.calls.extend(self.waiting.drain().map(|(_, reply)| Box::new(move || reply(Err(error))) as _));
+        outbox
     }
 
     /// Sorts what the core wants done, and runs the looks whose time has come.
@@ -138,11 +161,11 @@ impl<S: Shard> State<S> {
         };
         self.sort(actions, &mut outbox);
         self.give_room_back();
-        while self.looks.front().is_some_and(|(number, _)| *number <= self.last_settled()) {
-            let Some((_, look)) = self.looks.pop_front() else { break };
+        while self.looks.front().is_some_and(|look| look.after <= self.last_settled()) {
+            let Some(look) = self.looks.pop_front() else { break };
             let mut actions = Vec::new();
             let core = self.phase.refusal().map_or(Ok(&mut self.core), Err);
-            outbox.calls.push(look(core, &mut actions));
+            outbox.calls.push((look.run)(core, &mut actions));
             self.sort(actions, &mut outbox);
         }
         outbox.has_queued = !self.queued.is_empty();

@@ -132,6 +132,11 @@ impl ShareCoordinator {
         self.shards.stop();
     }
 
+    /// As [`Hosted::time_out`].
+    pub(crate) fn time_out(&self) {
+        self.shards.all().for_each(Hosted::time_out);
+    }
+
     pub(crate) fn counters(&self) -> &ShareCounters {
         &self.counters
     }
