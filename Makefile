@@ -210,6 +210,6 @@ newcomer: ## Follow the README to a first event and time each step; PILLION=prog
 kubernetes: ## Validate deploy/kubernetes against the Kubernetes schema; needs a Python package index
 	bash tests/kubernetes/validate.sh
 
-suites: ## Run other projects' test suites against target/debug/pillion (or PILLION=…); ONLY="rdkafka …"; JOBS=n at a time; ON_KAFKA=1 runs them against Apache Kafka
+suites: ## Run other projects' test suites against target/debug/pillion (or PILLION=…); ONLY="rdkafka …"; JOBS=n at a time; REPLICAS=1 runs them against a replica set, ON_KAFKA=1 against Apache Kafka
 	@test -n "$(PILLION)$(filter-out 0 no false,$(ON_KAFKA))" || $(CARGO) build --package pillion
 	python3 tests/suites/run.py $(if $(filter-out 0 no false,$(ON_KAFKA)),--kafka,$(or $(PILLION),$(BUILD)/debug/pillion)) $(ONLY)

@@ -16,7 +16,16 @@ These are the results of the client libraries' own tests on pillion's broker, co
 `make suites` runs them and rewrites this file. *Pass on Kafka* counts the tests that reach a broker and pass there, and *pass
 here* counts those of them that pass on pillion. Some tests depend on timing, so a failed test is retried once by itself. The
 sections below list each failure with its cause, each pass after a retry, and each test that passes only here.
+"""
 
+REPLICA_SET_HEAD = """# Client libraries' test suites on a replica set
+
+These are the suites of [RESULTS.md](RESULTS.md), bootstrapped from a follower of a replica set of three members.
+`make suites REPLICAS=1` runs them and rewrites this file. *Pass on Kafka* is still measured on one node of Apache Kafka,
+so the tests that assume a single broker fail here.
+"""
+
+COLUMNS = """
 | suite | description | broker tests | pass on Kafka | pass here | run |
 |---|---|---|---|---|---|
 """
@@ -49,11 +58,12 @@ class Row:
 
 
 class Results:
-    def __init__(self, path, causes, order):
-        self.path = path
+    def __init__(self, folder, order, on_replica_set):
+        self.path = folder / ("REPLICA-SET.md" if on_replica_set else "RESULTS.md")
+        self.head = (REPLICA_SET_HEAD if on_replica_set else HEAD) + COLUMNS
         self.order = order
-        lines = [line for line in causes.read_text().splitlines() if line and not line.startswith("#")]
-        self.causes = [tuple(line.split("\t", 1)) for line in lines]
+        lines = [line for line in (folder / "causes.tsv").read_text().splitlines() if line and not line.startswith("#")]
+        self.causes = [line.removeprefix("replicas:" if on_replica_set else "").split("\t", 1) for line in lines]
         self.rows, self.sections = {}, {}
         self.read()
 
@@ -101,4 +111,4 @@ class Results:
             self.sections[name] = "\n".join(self.refreshed(name, line) for line in section.splitlines())
         rows = [self.rows[name] for name in self.order if name in self.rows]
         sections = [f"\n## {name}\n\n{self.sections[name]}\n" for name in self.order if self.sections.get(name)]
-        self.path.write_text(HEAD + "\n".join(rows) + "\n" + "".join(sections))
+        self.path.write_text(self.head + "\n".join(rows) + "\n" + "".join(sections))

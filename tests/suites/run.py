@@ -4,6 +4,9 @@
     python3 tests/suites/run.py --kafka [NAME...]         against Apache Kafka; rewrites baseline/NAME.txt instead
     python3 tests/suites/run.py PILLION NAME/TEST...      single tests, also with --kafka; rewrites nothing
 
+With REPLICAS=1, each suite bootstraps from a follower of a replica set of three, and REPLICA-SET.md is rewritten
+instead. That needs PostgreSQL's initdb, postgres and psql.
+
 suite.sh fetches and runs the suites. baseline/NAME.txt holds the results on Apache Kafka.
 
 Each suite gets its own broker, on an empty directory and with an authorizer. JOBS=n runs n suites at a time. Many tests
@@ -21,10 +24,11 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "peers"))
+sys.path[:0] = [str(Path(__file__).resolve().parent.parent / name) for name in ("peers", "outgrow")]
 
 from harness import KAFKA, Failed, any_broker  # noqa: E402
 from protocol import Connection, scram_credential  # noqa: E402
+from replica_set import follower  # noqa: E402
 from results import Results, Row  # noqa: E402
 from security import ADMIN, AUTHORIZER, SUPER_USERS, password, sasl_settings, tls_client, tls_settings  # noqa: E402
 
@@ -32,6 +36,7 @@ HERE = Path(__file__).resolve().parent
 SUITE = HERE / "suite.sh"
 DIRECTORY = Path(os.environ.get("CARGO_TARGET_DIR", HERE.parents[1] / "target")).resolve() / "suites"
 ON_KAFKA = "--kafka"
+REPLICAS = os.environ.get("REPLICAS", "") not in ("", "0", "no", "false")
 # What all suites want; many have members whose sessions are shorter than Kafka's least.
 EVERYWHERE = {"num.partitions": "4", "auto.create.topics.enable": "true", "node.id": "0",
               "group.min.session.timeout.ms": "1000", "group.initial.rebalance.delay.ms": "0",
@@ -67,11 +72,12 @@ def fresh_broker(program, name, label, settings):
     is_secured = "protocol" in address
     settings = {**EVERYWHERE, **besides, **settings, **(tls_settings(folder) if is_secured else {})}
     try:
-        with any_broker(None if program == ON_KAFKA else program, folder, settings, **address) as broker:
+        with (follower if REPLICAS else any_broker)(None if program == ON_KAFKA else program, folder, settings, **address) as broker:
             yield broker, {**os.environ, **(create_user(broker, folder / "ca.pem") if is_secured else {})}
             broker.check()
     finally:
-        shutil.rmtree(folder / "data", ignore_errors=True)
+        for data in [folder / "data", *folder.glob("node-*/data")]:
+            shutil.rmtree(data, ignore_errors=True)
 
 
 def create_user(broker, ca):
@@ -155,12 +161,14 @@ def main():
     if len(sys.argv) < 2:
         raise SystemExit(__doc__)
     program = sys.argv[1]
+    if REPLICAS and program == ON_KAFKA:
+        raise SystemExit("REPLICAS=1 starts pillion's replica set, so it cannot be combined with ON_KAFKA=1")
     wanted = [argument.partition("/")[::2] for argument in sys.argv[2:] or SUITES]
     if unknown := {name for name, _ in wanted} - set(SUITES):
         raise SystemExit(f"there is no suite {', '.join(sorted(unknown))}; there are {', '.join(SUITES)}")
     for name in dict(wanted):
         subprocess.run([SUITE, "install", name], check=True)
-    results = Results(HERE / "RESULTS.md", HERE / "causes.tsv", list(SUITES))
+    results = Results(HERE, list(SUITES), REPLICAS)
     problems = []
     for name, test in wanted:
         if test:
