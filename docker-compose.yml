@@ -24,8 +24,18 @@
 #   docker compose cp secure:/var/lib/pillion/security ./security      ca.pem, and admin's password in users.txt
 #   docker compose exec secure pillion user create alice --generate
 #
+# To run only a replica set of three, on 127.0.0.1:19091 to 19093 with consoles on ports 19181 to 19183, and a service
+# that writes one outbox event per second:
+#
+#   docker compose up --build --wait ticker
+#   docker compose exec member-1 pillion cluster status                shows the leader
+#   docker compose run --rm ticks                                      prints the events; leave it running
+#   docker compose kill member-1                                       kill the leader: the events continue
+#   docker compose start member-1                                      it returns as a follower
+#   docker compose --profile replicas down                             stop; add -v to delete the data
+#
 # Ports are published on 127.0.0.1 only. To change them, set KAFKA_PORT, SHOP_PORT, PILLION_PORT, JAEGER_PORT,
-# POSTGRES_PORT, OTLP_GRPC_PORT, OTLP_HTTP_PORT or PROMETHEUS_PORT.
+# POSTGRES_PORT, OTLP_GRPC_PORT, OTLP_HTTP_PORT or PROMETHEUS_PORT, and for member N, KAFKA_PORT_N or PILLION_PORT_N.
 
 name: pillion
 
@@ -65,6 +75,23 @@ x-service: &service
   healthcheck:
     <<: *probe
     test: [CMD, shop, healthy] # the image has no shell
+
+x-member-environment: &member-environment
+  PILLION_CONFIG: /etc/pillion/pillion.toml
+  PILLION_CLUSTER: postgresql://shop:shop@ticker-db:5432/ticker # decides which member leads
+  PILLION_CLUSTER_LISTENER: 0.0.0.0:9093 # for the other members; it is advertised under the host name
+  PILLION_POSTGRES: postgresql://shop:shop@ticker-db:5432/ticker # has the outbox
+
+x-member: &member
+  image: pillion:${PILLION_BUILD_PROFILE:-demo}
+  profiles: [replicas]
+  mem_limit: 64m
+  command: [run, --auto-init, --set=on.failure=pause]
+  depends_on:
+    ticker-db: { condition: service_healthy }
+  healthcheck:
+    <<: *probe
+    test: [CMD, pillion, health, --allow-paused]
 
 services:
   customer-db:
@@ -276,6 +303,80 @@ services:
       <<: *probe
       test: [CMD, pillion, health]
 
+  # Only with `--profile replicas`, or by name. Other containers connect to member-1:9092,member-2:9092,member-3:9092.
+  member-1:
+    <<: *member
+    build: { context: ., args: { PROFILE: "${PILLION_BUILD_PROFILE:-demo}" } }
+    hostname: member-1
+    environment:
+      <<: *member-environment
+      PILLION_NODE_ID: 1
+      PILLION_LISTENERS: INTERNAL://0.0.0.0:9092=member-1:9092,EXTERNAL://0.0.0.0:19092=127.0.0.1:${KAFKA_PORT_1:-19091}
+    volumes: [member-1:/var/lib/pillion]
+    ports:
+      - 127.0.0.1:${KAFKA_PORT_1:-19091}:19092
+      - 127.0.0.1:${PILLION_PORT_1:-19181}:9180
+
+  member-2:
+    <<: *member
+    pull_policy: never # member-1 builds the image
+    hostname: member-2
+    environment:
+      <<: *member-environment
+      PILLION_NODE_ID: 2
+      PILLION_LISTENERS: INTERNAL://0.0.0.0:9092=member-2:9092,EXTERNAL://0.0.0.0:19092=127.0.0.1:${KAFKA_PORT_2:-19092}
+    volumes: [member-2:/var/lib/pillion]
+    ports:
+      - 127.0.0.1:${KAFKA_PORT_2:-19092}:19092
+      - 127.0.0.1:${PILLION_PORT_2:-19182}:9180
+
+  member-3:
+    <<: *member
+    pull_policy: never # member-1 builds the image
+    hostname: member-3
+    environment:
+      <<: *member-environment
+      PILLION_NODE_ID: 3
+      PILLION_LISTENERS: INTERNAL://0.0.0.0:9092=member-3:9092,EXTERNAL://0.0.0.0:19092=127.0.0.1:${KAFKA_PORT_3:-19093}
+    volumes: [member-3:/var/lib/pillion]
+    ports:
+      - 127.0.0.1:${KAFKA_PORT_3:-19093}:19092
+      - 127.0.0.1:${PILLION_PORT_3:-19183}:9180
+
+  ticker-db:
+    <<: *database
+    profiles: [replicas]
+    environment: { <<: *database-environment, POSTGRES_DB: ticker }
+    volumes: [ticker-db:/var/lib/postgresql/data]
+
+  # Writes one numbered event per second, so that a lost or repeated one is easy to see.
+  ticker:
+    image: postgres:17.10
+    profiles: [replicas]
+    mem_limit: 64m
+    init: true
+    command:
+      - bash
+      - -c
+      - |
+        exec psql postgresql://shop:shop@ticker-db:5432/ticker <<'SQL'
+        INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload)
+        SELECT gen_random_uuid(), 'tick', 'clock', 'Ticked', to_jsonb(count(*) + 1) FROM outbox \watch 1
+        SQL
+    depends_on:
+      member-1: { condition: service_healthy }
+      member-2: { condition: service_healthy }
+      member-3: { condition: service_healthy }
+
+  # docker compose run --rm ticks
+  ticks:
+    image: pillion:${PILLION_BUILD_PROFILE:-demo}
+    pull_policy: never
+    profiles: [tools]
+    mem_limit: 64m
+    command: [consume, outbox.event.tick, --read-committed, --wait]
+    environment: { PILLION_BOOTSTRAP: "member-1:9092,member-2:9092,member-3:9092" }
+
   # Only with `--profile metrics`.
   prometheus:
     image: prom/prometheus:v3.5.0
@@ -329,6 +430,10 @@ services:
 volumes:
   pillion:
   secure:
+  member-1:
+  member-2:
+  member-3:
+  ticker-db:
   kafka:
   customer-db:
   order-db:

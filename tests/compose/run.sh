@@ -2,6 +2,7 @@
 # Brings docker-compose.yml up as a user would; places orders of both styles, some of which must be compensated; registers
 # a customer, and one more while that service's database is paused; and reads the traces back from Jaeger. Then down and
 # up again: what was ordered is still there. Takes everything down; ends with 0 only if all of it was there.
+# replicas.sh then checks the profile `replicas`.
 #
 #   tests/compose/run.sh                       needs docker with compose v2, python3 and curl
 #   KEEP=1 tests/compose/run.sh                leaves it running, for a look around
@@ -57,3 +58,5 @@ if [ "$placed" != "$kept" ] || [ "$kept" = 0 ]; then
     exit 1
 fi
 docker compose run --rm orders
+
+PREBUILT=1 tests/compose/replicas.sh
