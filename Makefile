@@ -207,7 +207,7 @@ newcomer: ## Follow the README to a first event and time each step; PILLION=prog
 	@test -n "$(PILLION)$(CLONE)" || $(CARGO) build --release --package pillion
 	@python3 tests/newcomer/run.py $(if $(filter-out 0 no false,$(CLONE)),--clone,$(or $(PILLION),$(BUILD)/release/pillion))
 
-kubernetes: ## Validate deploy/kubernetes against the Kubernetes schema; needs a Python package index
+kubernetes: ## Lint the Helm chart, and validate it and deploy/kubernetes against the Kubernetes schema; needs helm and a Python package index
 	bash tests/kubernetes/validate.sh
 
 suites: ## Run other projects' test suites against target/debug/pillion (or PILLION=…); ONLY="rdkafka …"; JOBS=n at a time; REPLICAS=1 runs them against a replica set, ON_KAFKA=1 against Apache Kafka

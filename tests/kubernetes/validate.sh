@@ -1,15 +1,55 @@
 #!/usr/bin/env bash
-# Holds deploy/kubernetes against Kubernetes' own schema, strictly: a misspelt field is an error. Needs python3 with venv
-# and a package index; no cluster.
+# Lints the Helm chart, checks that it refuses invalid values, and validates its output and deploy/kubernetes against
+# the Kubernetes schema, strictly: a misspelt field is an error. Needs helm, python3 with venv and a package index, but
+# no cluster.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
+chart=deploy/helm/pillion
+
+if ! command -v helm >/dev/null; then
+  echo "helm is not on PATH. Install it as https://helm.sh/docs/intro/install/ describes, or install the package" \
+    "kubernetes-helm from conda-forge." >&2
+  exit 1
+fi
 
 directory=$(mktemp -d)
 trap 'rm -rf "$directory"' EXIT
-python3 -m venv "$directory"
+
+# accepts NAME HELM-ARGUMENTS…
+accepts() {
+  helm lint --quiet --strict "$chart" "${@:2}"
+  helm template shop "$chart" "${@:2}" >"$directory/$1.yaml"
+}
+
+# refuses PART-OF-THE-MESSAGE VALUES
+refuses() {
+  local output
+  if output=$(helm template shop "$chart" --set "$2" 2>&1) || [[ $output != *"$1"* ]]; then
+    printf 'The chart should refuse %s and mention "%s", but helm printed:\n%s\n' "$2" "$1" "$output" >&2
+    exit 1
+  fi
+}
+
+accepts single-node
+accepts two-members --set replicas=2,cluster.secret=arbiter
+accepts every-value --values tests/kubernetes/values.yaml
+# Helm reads the numbers of a values file as floats, and would print this one as 1.073741824e+09.
+grep -q '"log.retention.bytes" = 1073741824$' "$directory/every-value.yaml"
+
+refuses replicas replicas=4,cluster.secret=arbiter
+refuses replicaCount replicaCount=3
+refuses 'Set cluster.secret' replicas=3
+refuses order-db connectors.order-db.secret=order
+refuses secret connectors.order.key=url
+refuses 'escape its dots' settings.num.partitions=6
+refuses 'Put the URL in a Secret' 'settings.connector\.order\.postgres\.url=postgresql://db/order'
+refuses 'manages node.id' 'settings.node\.id=1'
+
+python3 -m venv "$directory/python"
 # It carries the schemas of each release of Kubernetes.
-"$directory/bin/pip" --quiet install kubernetes-validate==1.37.0
+"$directory/python/bin/pip" --quiet install kubernetes-validate==1.37.0
 # The oldest release with native sidecars on by default, and the newest one that version knows.
 for version in 1.29 1.37; do
-  "$directory/bin/kubernetes-validate" --strict --kubernetes-version "$version" deploy/kubernetes/*.yaml
+  "$directory/python/bin/kubernetes-validate" --strict --kubernetes-version "$version" \
+    deploy/kubernetes/*.yaml "$directory"/*.yaml
 done

@@ -1,0 +1,40 @@
+{{/* The checks that values.schema.json cannot make, or cannot explain. This file renders nothing. */}}
+{{- $name := include "pillion.name" . }}
+{{- $replicas := int .Values.replicas }}
+
+{{- if not (regexMatch "^[a-z][a-z0-9-]{0,51}$" $name) }}
+{{- fail (printf "%s cannot name a StatefulSet and its Services. Choose a release name that starts with a letter, has no dots and is at most 44 characters long." $name) }}
+{{- end }}
+
+{{- if and (gt $replicas 1) (not .Values.cluster.secret) }}
+{{- fail "A replica set needs a PostgreSQL database that decides which member leads. Set cluster.secret to the name of a Secret with its URL." }}
+{{- end }}
+
+{{- range $key, $value := .Values.settings }}
+{{- if kindIs "map" $value }}
+{{- fail (printf "settings.%s is a map. Write each setting as one dotted key; with --set, escape its dots: --set 'settings.num\\.partitions=6'." $key) }}
+{{- else if regexMatch "(^|\\.)(postgres\\.url|cluster\\.postgres)$" $key }}
+{{- fail (printf "settings would store %s in a ConfigMap. Put the URL in a Secret, and name that in cluster.secret or under connectors." $key) }}
+{{- else if has $key (list "node.id" "log.dirs" "listeners" "advertised.listeners" "ui.metrics.listen" "cluster.size" "cluster.listener" "cluster.advertised.listener") }}
+{{- fail (printf "The chart manages %s. Remove it from settings." $key) }}
+{{- end }}
+{{- end }}
+
+{{- /* `lookup` finds nothing under `helm template`, so only an installation or an upgrade makes the checks below. */}}
+{{- $first := lookup "v1" "Pod" .Release.Namespace (printf "%s-0" $name) }}
+{{- $isMember := eq (dig "metadata" "labels" "app.kubernetes.io/component" "" $first) "member" }}
+{{- $isReady := false }}
+{{- range dig "status" "containerStatuses" list $first }}
+{{- $isReady = or $isReady (and (eq .name "pillion") .ready) }}
+{{- end }}
+
+{{- /* The first member to start founds the set. If that were a new, empty pod, the set would refuse pod 0's data. */}}
+{{- $firstVolume := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-0" $name) }}
+{{- $secondVolume := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-1" $name) }}
+{{- if and (gt $replicas 1) $firstVolume (not $secondVolume) (not (and $isMember $isReady)) }}
+{{- fail (printf "%s-0 has a volume but is not a ready member yet, so a new pod could found the replica set without its data. Run this command with replicas=1 and --wait first, then raise replicas." $name) }}
+{{- end }}
+
+{{- if and $isMember $isReady (not .Values.cluster.secret) }}
+{{- fail (printf "%s-0 is a member of a replica set, and its data directory cannot be opened otherwise. Keep cluster.secret." $name) }}
+{{- end }}

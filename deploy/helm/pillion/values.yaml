@@ -1,0 +1,49 @@
+# 1, or 2 or 3 for a replica set, which needs cluster.secret. docs/deployment.md explains how to change the number.
+replicas: 1
+
+image:
+  repository: pillion
+  tag: "" # the chart's appVersion by default
+imagePullSecrets: []
+
+# An existing Secret with the URL of the PostgreSQL database that decides which member leads. It turns the pods into
+# members of a replica set, whose data directories cannot be opened without it.
+cluster:
+  secret: ""
+  key: url
+
+# The connectors by name, each with an existing Secret that has the URL of its database. They run on the leader.
+#   order: { secret: order-database, key: url }
+connectors: {}
+
+# Any setting of docs/configuration.md. They are stored in a ConfigMap, so pass passwords through `env`.
+#   num.partitions: 6
+#   connector.order.auto.init: true
+#   listener.security.protocol.map: CLIENT:SASL_SSL
+settings:
+  on.failure: pause # a failed connector is reported and retried, while the broker keeps running
+
+# More environment variables, in Kubernetes' format, such as PILLION_SASL_SCRAM_USERS or OTEL_EXPORTER_OTLP_ENDPOINT.
+env: []
+
+# An existing Secret to mount at /etc/pillion-tls, for the ssl.* settings.
+tlsSecret: ""
+
+# Each pod's volume. Kubernetes does not allow changes to these after the installation.
+storage:
+  size: 10Gi
+  className: "" # the cluster's default
+
+# The broker derives its memory budget from the limit.
+resources:
+  requests: { cpu: 100m, memory: 64Mi }
+  limits: { memory: 64Mi }
+
+# `required` puts each member on its own Kubernetes node. `preferred` lets them share one, as in a test cluster.
+antiAffinity: required
+nodeSelector: {}
+tolerations: []
+
+podAnnotations:
+  prometheus.io/scrape: "true"
+  prometheus.io/port: "9181"

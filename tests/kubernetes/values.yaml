@@ -1,0 +1,29 @@
+# Sets every value of the chart, for a replica set with TLS and SCRAM.
+replicas: 3
+image: { repository: registry.example.com/pillion, tag: "0.1.0" }
+imagePullSecrets: [{ name: registry }]
+cluster: { secret: databases, key: pillion }
+connectors:
+  order: { secret: databases, key: order }
+  payment: { secret: payment-database }
+settings:
+  auto.init: true
+  log.retention.bytes: 1073741824
+  listener.security.protocol.map: CLIENT:SASL_SSL
+  sasl.enabled.mechanisms: [SCRAM-SHA-512]
+  cluster.security.protocol: SSL
+  ssl.keystore.location: /etc/pillion-tls/tls.crt
+  ssl.keystore.key.location: /etc/pillion-tls/tls.key
+  ssl.truststore.location: /etc/pillion-tls/ca.crt
+env:
+  - name: PILLION_SASL_SCRAM_USERS
+    valueFrom:
+      secretKeyRef: { name: pillion-users, key: users }
+tlsSecret: pillion-tls
+storage: { size: 20Gi, className: encrypted }
+resources:
+  limits: { memory: 256Mi }
+antiAffinity: preferred
+nodeSelector: { kubernetes.io/os: linux }
+tolerations: [{ key: dedicated, operator: Exists }]
+podAnnotations: { team: platform }
