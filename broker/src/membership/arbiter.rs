@@ -35,7 +35,7 @@ pub struct ArbiterServer {
 /// A replica set's row as the arbiter stores it.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct ArbiterRow {
-    /// Every swap raises it, not always by one.
+    /// Every swap raises it, not always by one. It is never negative.
     pub version: i64,
     /// The server on which the row was written.
     pub server: ArbiterServer,

@@ -152,7 +152,9 @@ pub(crate) enum Action {
 pub(crate) enum Refusal {
     #[error(
         "the data directory belongs to cluster {own}, but the replica set in PostgreSQL is cluster {found}. Check \
-         --cluster and cluster.name. To join that set, start with an empty data directory"
+         --cluster and cluster.name. To join that set without this data, start with an empty data directory. If the \
+         set should have this data, stop its members, empty their data directories, delete its row from \
+         pillion_replica_sets, and start this node first"
     )]
     OtherCluster { own: String, found: String },
     #[error(

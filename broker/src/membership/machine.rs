@@ -163,8 +163,8 @@ impl Machine {
     }
 
     /// The status for peers, once a row is stored.
-    pub(crate) fn status(&self) -> Option<Status> {
-        self.status.clone()
+    pub(crate) fn status(&self) -> Option<&Status> {
+        self.status.as_ref()
     }
 
     pub(crate) fn view(&self) -> View {
@@ -360,7 +360,8 @@ impl Machine {
         let facts = &mut self.facts;
         if !facts.register.is_current() {
             let is_forced = self.command.is_some_and(|running| running.command == Command::Repair);
-            return facts.register.repair(&facts.settings, &facts.peers, is_forced);
+            let repair = facts.register.repair(&facts.settings, &facts.peers, is_forced);
+            return repair.or_else(|| facts.register.insert_placeholder());
         }
         let Some(at) = facts.situation() else {
             return facts.register.propose(first_row(&facts.settings), &facts.settings);

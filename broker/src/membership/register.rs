@@ -3,6 +3,9 @@
 //! An arbiter that fails over or is restored can bring back an old row, whose in-sync set may lack committed records.
 //! A member that notices raises its *fence*, and from then on accepts no row of an earlier lineage. Once every member
 //! has reported its copy under that fence, no earlier row can settle any more, and the newest copy is written back.
+//!
+//! If the row is missing, a member meanwhile inserts its copy as a *placeholder*, which no member adopts. It keeps an
+//! empty node from creating another cluster, and gives `pillion cluster` the members' addresses and secret.
 
 use super::arbiter::{ArbiterError, ArbiterReading, ArbiterServer, SwapOutcome};
 use super::event::{Action, Refusal, Settings};
@@ -124,7 +127,7 @@ impl Register {
         };
         let is_first = self.seen.replace((server, stored.as_ref().map(|stored| stored.version))).is_none();
         self.must_read = false;
-        let (row, secret) = match stored.as_ref().map(Row::decode) {
+        let (mut row, secret) = match stored.as_ref().map(Row::decode) {
             Some(None) => {
                 self.state = ArbiterState::Unreadable;
                 return Ok(());
@@ -144,8 +147,14 @@ impl Register {
             if self.latest.is_none() && has_data && !row.has(&settings.member) {
                 return Err(Refusal::NotEmpty);
             }
-            self.latest.get_or_insert_with(|| Saved { secret, row: row.clone(), fence: row.stamp.lineage });
-            self.adopt(row);
+            if !row.is_placeholder() {
+                self.latest.get_or_insert_with(|| Saved { secret, row: row.clone(), fence: row.stamp.lineage });
+                self.adopt(row);
+            }
+        }
+        if row.take_if(|row| row.is_placeholder()).is_some() && self.latest.is_none() {
+            self.state = ArbiterState::Placeholder;
+            return Ok(());
         }
         if is_overtaken && row.as_ref() != self.latest() {
             self.read_soon();
@@ -250,6 +259,17 @@ impl Register {
             next.unclean_epoch = Some(next.epoch);
         }
         Some(self.swap(stored_version, next, settings))
+    }
+
+    /// Inserts a placeholder if the last reading found no row. The register must be idle and not current.
+    pub(super) fn insert_placeholder(&mut self) -> Option<Action> {
+        let (Some(saved), Some((server, None))) = (&self.latest, self.seen) else { return None };
+        if matches!(self.state, ArbiterState::Unreachable(_)) {
+            return None;
+        }
+        // The copy is not newer than itself, so the outcome changes nothing.
+        self.call = Some(Call::Swap(Box::new(saved.row.clone())));
+        Some(Action::Swap { expected_version: None, row: saved.row.placeholder(&saved.secret, server) })
     }
 
     /// Starts the store and the read that are due.

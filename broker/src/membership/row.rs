@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::hash::{Hash, Hasher};
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -69,7 +70,25 @@ pub(super) struct Stamp {
     pub(super) version: i64,
 }
 
-/// The state of a replica set. It is stored, so a field that a later release adds needs a default.
+/// The fields of a row that a later release has added. They are passed on unchanged, and play no part in comparisons,
+/// because that release may write a default where the stored row has no field.
+#[derive(Debug, Clone, Default, Eq, Serialize, Deserialize)]
+pub(super) struct UnknownFields(BTreeMap<String, serde_json::Value>);
+
+impl PartialEq for UnknownFields {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Hash for UnknownFields {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
+}
+
+/// The state of a replica set.
+///
+/// Members of different releases share it during an upgrade. A new field needs a default and belongs here, not in a
+/// nested type, whose unknown fields are dropped. If earlier releases must not ignore it, raise [`FORMAT`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Row {
     pub(crate) cluster_id: String,
@@ -105,6 +124,8 @@ pub(crate) struct Row {
     pub(super) replaced: BTreeMap<NodeId, String>,
     /// Each member's last log failure that a leader has recorded. Only then may the member discard the log.
     pub(super) failures: BTreeMap<NodeId, u64>,
+    #[serde(flatten)]
+    pub(super) unknown: UnknownFields,
 }
 
 impl Row {
@@ -187,6 +208,15 @@ impl Row {
         ArbiterRow { version: self.stamp.version, server: self.stamp.lineage.server(), document }
     }
 
+    /// The row as a placeholder on `server`, which has lost the real one.
+    pub(super) fn placeholder(&self, secret: &Secret, server: ArbiterServer) -> ArbiterRow {
+        ArbiterRow { version: PLACEHOLDER_VERSION, server, ..self.encode(secret) }
+    }
+
+    pub(super) fn is_placeholder(&self) -> bool {
+        self.stamp.version == PLACEHOLDER_VERSION
+    }
+
     /// Returns `None` for a document that is damaged or has a later format.
     pub(crate) fn decode(stored: &ArbiterRow) -> Option<(Self, Secret)> {
         let Document { format, secret, mut row } = serde_json::from_str(&stored.document).ok()?;
@@ -203,6 +233,8 @@ impl Row {
 }
 
 const FORMAT: u32 = 1;
+/// Real rows begin at version 1, so no swap that is based on one replaces a placeholder.
+const PLACEHOLDER_VERSION: i64 = 0;
 
 #[derive(Serialize, Deserialize)]
 struct Document {

@@ -79,8 +79,8 @@ pub(crate) enum ArbiterState {
     )]
     EarlierTimeline { found: u32, expected: u32 },
     #[error(
-        "PostgreSQL has system identifier {found}, but the replica set's row was written on {expected}. Check \
-         --cluster. If the database was moved or upgraded, run `pillion cluster repair`"
+        "the replica set's row was written on another PostgreSQL server or database (identifier {expected}, not \
+         {found}). Check --cluster. If the database was moved, recreated or upgraded, run `pillion cluster repair`"
     )]
     OtherSystem { found: i64, expected: i64 },
     #[error(
@@ -93,6 +93,13 @@ pub(crate) enum ArbiterState {
          delete the row from pillion_replica_sets so that the members restore it"
     )]
     Unreadable,
+    /// Only a node without a copy of the row has this state.
+    #[error(
+        "PostgreSQL has lost the replica set's row, and this node joins when the members have restored it. Start \
+         them, and run `pillion cluster repair` if one has lost its data. To create a new set instead, stop them and \
+         delete the row from pillion_replica_sets"
+    )]
+    Placeholder,
 }
 
 /// The set as one member sees it, for Metadata and `pillion cluster status`. The default is that of a node without a

@@ -101,6 +101,7 @@ impl Member {
     pub(super) async fn reload(&self, config: &mut BrokerConfig) -> Vec<&'static str> {
         config.fit_to_replica_set();
         self.shared.reload_certificate().await;
+        let _opening = self.shared.opening.lock().await;
         let mut settings = self.shared.settings.lock();
         config.fit_to_volume(settings.config().topic_defaults().volume);
         let (reloaded, held_back) = settings.restarted(config);

@@ -5,7 +5,7 @@
 //! follower has what it acknowledges, and that an epoch has one leader.
 //! An epoch that the row marks as unclean voids the earlier commits.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 
 use uuid::Uuid;
@@ -179,6 +179,8 @@ pub(super) struct Model {
     pub(super) saved: Table<Saved>,
     pub(super) logs: Table<Log>,
     statuses: Table<Status>,
+    /// Each host's last status, which heartbeats repeat.
+    last_statuses: [Option<Id>; HOSTS],
     followers: Table<Vec<Follower>>,
     /// While no time passes, a machine's reaction to an input is computed once.
     memo: Option<Memo>,
@@ -207,8 +209,7 @@ fn mask<'a>(node_ids: impl IntoIterator<Item = &'a NodeId>) -> u8 {
 }
 
 fn settings(host: usize, size: usize, floor: usize) -> Settings {
-    let listeners = [("PLAINTEXT".to_owned(), Address { host: "host".to_owned(), port: 9000 + host as u16 })].into();
-    let directory_id = Uuid::from_u128(host as u128);
+    let (directory_id, listeners) = (Uuid::from_u128(host as u128), BTreeMap::new());
     Settings {
         member: Member { node_id: host as NodeId, directory_id, peer_address: address(host), listeners },
         incarnation: 0,
@@ -258,6 +259,7 @@ impl Model {
             saved: Table::new(is_timeless),
             logs,
             statuses: Table::new(is_timeless),
+            last_statuses: [None; HOSTS],
             followers: Table::new(is_timeless),
             memo: is_timeless.then(Memo::default),
         }
@@ -384,7 +386,11 @@ impl Model {
         if let Some(status) = self.memo.as_ref().and_then(|memo| memo.statuses.get(&machine)) {
             return *status;
         }
-        let status = self.machines.get(machine).status().map(|status| self.statuses.add(status));
+        let status = self.machines.get(machine).status().map(|status| {
+            let last = self.last_statuses[host].filter(|last| self.statuses.get(*last) == status);
+            last.unwrap_or_else(|| self.statuses.add(status.clone()))
+        });
+        self.last_statuses[host] = status;
         self.memo.as_mut().map(|memo| memo.statuses.insert(machine, status));
         status
     }

@@ -326,7 +326,10 @@ fn a_replaced_directory_does_not_take_its_node_id_back() {
 
 #[test]
 fn an_advertised_address_that_is_taken_or_unreachable_is_refused() {
-    let mut set = formed_with(2, 1, |settings| settings.size = 3);
+    let mut set = formed_with(2, 1, |settings| {
+        let address = Address { host: "host".to_owned(), port: 9000 + settings.member.node_id as u16 };
+        (settings.size, settings.member.listeners) = (3, [("PLAINTEXT".to_owned(), address)].into());
+    });
     set.model.settings[3].member.listeners = set.model.settings[1].member.listeners.clone();
     set.model.start(3);
     assert_eq!(set.refusal(3), Refusal::DuplicateAddress { node_id: 1, address: "host:9001".to_owned() });
@@ -404,6 +407,56 @@ fn another_system_or_an_earlier_timeline_needs_an_operator() {
         set.assert_whole(3);
         assert_eq!(set.view(0).epoch, 1);
     }
+}
+
+#[test]
+fn a_wiped_member_waits_for_a_missing_row_instead_of_creating_another_cluster() {
+    for system_id in [7, 8] {
+        let mut set = formed(3, 2);
+        set.model.wipe(2);
+        set.assert_whole(2);
+        (set.model.world.primary.row, set.model.world.primary.identity.system_id) = (None, system_id);
+        set.pass(1);
+        set.model.start(2);
+        set.pass(1);
+        assert_eq!((set.view(2).arbiter, set.model.world.hosts[2].saved), (ArbiterState::Placeholder, None));
+        assert!(set.commits());
+        assert_eq!(set.command(0, Command::Repair), Ok(()));
+        set.assert_whole(3);
+    }
+}
+
+#[test]
+fn a_stale_members_placeholder_permits_no_election() {
+    let mut set = pair_with_a_stale_follower(|_| {});
+    set.kill(0);
+    set.model.world.primary.row = None;
+    set.model.start(1);
+    assert_eq!(set.leader(1, 2), None);
+    assert_eq!(set.model.world.primary.row.map(|row| set.model.rows.get(row).version), Some(0));
+    set.model.start(0);
+    set.assert_whole(2);
+}
+
+#[test]
+fn the_fields_of_a_later_release_are_kept_and_do_not_disturb_the_set() {
+    const FIELD: &str = r#""racks":{"1":["a",18446744073709551615]}"#;
+    let mut set = formed(3, 2);
+    let stored = |set: &Simulation| set.model.rows.get(set.model.world.primary.row.expect("a row")).clone();
+    let own = stored(&set);
+    let document = own.document.replace(r#""failures":"#, &format!(r#"{FIELD},"failures":"#));
+    set.model.world.primary.row = Some(set.model.rows.add(ArbiterRow { document: document.clone(), ..own.clone() }));
+    set.pass(1);
+    assert_eq!(stored(&set).version, own.version, "the same row with another field is no rollback");
+    set.model.world.primary.row = Some(set.model.rows.add(ArbiterRow { document, version: own.version + 1, ..own }));
+    set.pass(1);
+    set.model.wipe(0);
+    set.model.start(0);
+    set.assert_whole(3);
+    assert!(stored(&set).document.contains(FIELD));
+    let status = set.model.machines.get(set.model.world.hosts[0].machine.expect("running")).status();
+    let received: Option<Status> = serde_json::from_value(serde_json::json!(status)).expect("valid");
+    assert!(received.as_ref() == status && serde_json::json!(received).to_string().contains(FIELD));
 }
 
 #[test]

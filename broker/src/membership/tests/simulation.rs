@@ -34,6 +34,8 @@ pub(super) struct Simulation {
     pub(super) reaches_arbiter: [bool; HOSTS],
     pub(super) fetches: [bool; HOSTS],
     is_paused: [bool; HOSTS],
+    /// A run deletes the row or wipes a disk, but not both: an empty node that finds no row creates another cluster.
+    has_deleted_row: bool,
     /// The rows that the primary has had.
     pub(super) history: Vec<Option<Id>>,
 }
@@ -49,6 +51,7 @@ impl Simulation {
             reaches_arbiter: [true; HOSTS],
             fetches: [true; HOSTS],
             is_paused: [false; HOSTS],
+            has_deleted_row: false,
             history: Vec::new(),
         }
     }
@@ -195,7 +198,10 @@ impl Simulation {
             13 => self.reaches_arbiter[host] = false,
             14 => self.fetches[host] = false,
             15 => model.fail_over(self.history[self.history.len() - 1 - other.min(self.history.len() - 2)]),
-            16 if model.world.lost_disks == 0 => model.wipe(host),
+            16 if model.world.lost_disks == 0 && !self.has_deleted_row => match other {
+                0 if host == 0 => (model.world.primary.row, self.has_deleted_row) = (None, true),
+                _ => model.wipe(host),
+            },
             17 => model.feed(host, if other == 0 { Input::LogFailed } else { Input::LogRecovered }),
             18 => (0..self.size).for_each(|host| model.feed(host, Input::Command(Command::Switchover { to: None }))),
             19 => model.feed(host, Input::Command(Command::Remove { node_id })),
@@ -295,7 +301,9 @@ fn random_faults_lose_nothing_and_the_set_recovers() {
 fn many_random_runs_lose_nothing_and_recover() {
     let number = |name| std::env::var(name).ok().and_then(|value| value.parse::<u64>().ok());
     let first = number("PILLION_SEED").unwrap_or(0);
-    assert_runs_pass(first..first + number("PILLION_RUNS").unwrap_or(10_000));
+    let runs = number("PILLION_RUNS").unwrap_or(10_000);
+    assert_runs_pass(first..first + runs);
+    println!("{runs} random runs from seed {first} lost nothing and recovered");
 }
 
 #[test]

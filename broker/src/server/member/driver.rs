@@ -54,6 +54,11 @@ pub(super) struct Driver {
     background: JoinSet<Result<Option<Event>, String>>,
     exchanges: Exchanges,
     storing_since: Option<Instant>,
+    ticked_at: Instant,
+    /// How long the row's store and a leader's oldest sync have taken, without the pauses of the process.
+    store_delay: Duration,
+    sync_delay: Duration,
+    blockage: report::Blockage,
     answers: HashMap<u64, oneshot::Sender<Result<(), CommandError>>>,
     next_command: u64,
     /// The floor and `unclean.leader.election.enable`, as the machine has them.
@@ -88,6 +93,10 @@ impl Driver {
             background: JoinSet::new(),
             exchanges: Exchanges::new(session_timeout),
             storing_since: None,
+            ticked_at: Instant::now(),
+            store_delay: Duration::ZERO,
+            sync_delay: Duration::ZERO,
+            blockage: report::Blockage::default(),
             answers: HashMap::new(),
             next_command: 0,
             dynamic_settings: (config.floor(), config.elects_uncleanly()),
@@ -109,8 +118,8 @@ impl Driver {
         self.tick();
         while !self.has_ended {
             self.advance();
-            let (machine, is_mute) = (&self.machine, self.is_mute());
-            self.exchanges.begin(|| machine.status().filter(|_| !is_mute));
+            let is_mute = self.is_mute();
+            self.exchanges.begin(self.machine.status().filter(|_| !is_mute));
             tokio::select! {
                 _ = ticks.tick() => self.tick(),
                 _ = reports.tick() => self.report(),
@@ -163,7 +172,7 @@ impl Driver {
                 self.background.spawn(async { Ok(Some(Event::Swapped(swap.await))) });
             }
             Action::Store(saved) => {
-                self.storing_since = Some(Instant::now());
+                (self.storing_since, self.store_delay) = (Some(Instant::now()), Duration::ZERO);
                 self.background.spawn(store(
                     Arc::clone(&self.shared),
                     Arc::clone(&self.storage),
@@ -243,10 +252,12 @@ impl Driver {
     }
 
     fn tick(&mut self) {
+        self.time_disk();
         self.check_health();
         self.check_settings();
         self.handle(Event::Tick);
         self.measure();
+        self.blockage.tick(&self.shared.view.borrow());
         self.check_space();
         self.shared.local.lock().copy = self.term().and_then(Term::copy_progress);
         let has_term = self.terms.as_ref().is_some_and(|terms| terms.current.is_some());
@@ -263,6 +274,17 @@ impl Driver {
         }
     }
 
+    /// A process that was paused or starved must not blame its disk, so one tick adds only so much to the delays.
+    fn time_disk(&mut self) {
+        let step = std::mem::replace(&mut self.ticked_at, Instant::now()).elapsed().min(self.session_timeout / 10);
+        let current = self.terms.as_ref().and_then(|terms| terms.current.as_ref());
+        // A follower with a stuck disk lags, so its leader notices.
+        let sync = current.filter(|term| term.is_leader()).map(|term| term.state().partitions.scheduler.longest_job());
+        self.sync_delay = sync.unwrap_or_default().min(self.sync_delay + step);
+        self.store_delay =
+            self.storing_since.map(|since| since.elapsed()).unwrap_or_default().min(self.store_delay + step);
+    }
+
     /// Tells the machine when the logs have failed or recovered.
     fn check_health(&mut self) {
         let current = self.terms.as_ref().and_then(|terms| terms.current.as_ref());
@@ -271,7 +293,7 @@ impl Driver {
         }
         let failure = match &self.terms {
             _ if self.pending.contains(&Action::Rebuild) => return,
-            Some(terms) => terms.failure(),
+            Some(terms) => terms.failure(self.sync_delay),
             None if self.change_began_at.elapsed() < CHANGE_TIMEOUTS * self.session_timeout => return,
             None => Some("the logs do not close or open".to_owned()),
         };
@@ -327,7 +349,7 @@ impl Driver {
             Input::Status(status, reply) => {
                 self.handle(Event::Status { status, dialed: None });
                 if let Some(own) = self.machine.status().filter(|_| !self.is_mute()) {
-                    let _ = reply.send(own);
+                    let _ = reply.send(own.clone());
                 }
             }
             Input::Refused(address) => self.handle(Event::Refused { address }),
@@ -336,7 +358,7 @@ impl Driver {
 
     /// A member that cannot store a row falls silent. Otherwise its peers would wait for it for ever.
     fn is_mute(&self) -> bool {
-        self.storing_since.is_some_and(|since| since.elapsed() >= self.session_timeout)
+        self.storing_since.is_some() && self.store_delay >= self.session_timeout
     }
 
     fn command(&mut self, command: Command, reply: Option<oneshot::Sender<Result<(), CommandError>>>) {

@@ -20,6 +20,8 @@ struct Peer {
     is_due: bool,
     is_running: bool,
     requested_at: Instant,
+    /// The time of the last response, or of the first request.
+    reached_at: Instant,
     warnings: WarningRate,
 }
 
@@ -42,16 +44,17 @@ impl Exchanges {
             is_due: true,
             is_running: false,
             requested_at: Instant::now(),
+            reached_at: Instant::now(),
             warnings: WarningRate::default(),
         });
         (peer.is_due, peer.requested_at) = (true, Instant::now());
     }
 
     /// Begins the exchanges that are due, and forgets the peers that the machine no longer addresses.
-    pub(super) fn begin(&mut self, status: impl Fn() -> Option<Status>) {
+    pub(super) fn begin(&mut self, status: Option<&Status>) {
         self.peers.retain(|_, peer| peer.is_running || peer.requested_at.elapsed() < 2 * self.session_timeout);
         for (target, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.is_due && !peer.is_running) {
-            let Some(request) = status().as_ref().and_then(encode) else { return };
+            let Some(request) = status.and_then(encode) else { return };
             (peer.is_due, peer.is_running) = (false, true);
             let (target, client, timeout) = (target.clone(), Arc::clone(&peer.client), self.session_timeout / 2);
             self.running.spawn(async move {
@@ -69,11 +72,19 @@ impl Exchanges {
         peer.is_running = false;
         let (node_id, address) = target;
         let error = match response {
-            Ok(status) => return Some(Event::Status { status, dialed: Some(address) }),
+            Ok(status) => {
+                peer.reached_at = Instant::now();
+                return Some(Event::Status { status, dialed: Some(address) });
+            }
             Err(error) => error,
         };
         if error.is_misconfiguration() && peer.warnings.is_due() {
             tracing::warn!(node_id, ?address, %error, "cannot connect to a member");
+        } else if peer.reached_at.elapsed() >= self.session_timeout && peer.warnings.is_due() {
+            tracing::warn!(
+                node_id, ?address, %error,
+                "cannot reach a member. If it is running, check its cluster.listener and cluster.advertised.listener"
+            );
         }
         let is_vacant = error.is_refused() || matches!(error, PeerError::OtherNode { .. } | PeerError::OtherCluster(_));
         is_vacant.then_some(Event::Refused { address })

@@ -187,6 +187,8 @@ pub(super) struct Links {
 pub(super) struct Shared {
     /// The configuration without the catalogue's dynamic settings.
     pub(super) settings: Mutex<SettingsInForce>,
+    /// Held from when a term reads the settings until observers see it, so that a reload reaches every term.
+    pub(super) opening: tokio::sync::Mutex<()>,
     peer_address: SocketAddr,
     pub(super) tls: Option<PeerTls>,
     pub(super) credentials: Mutex<Option<Credentials>>,
@@ -210,9 +212,10 @@ impl Shared {
     ) -> Self {
         let view = watch::Sender::new(Arc::new(View { node_id: config.node_id, ..View::default() }));
         let settings = Mutex::new(SettingsInForce::new(config, [], []));
-        let (credentials, leadership, halt, local, links, observed) = Default::default();
+        let (opening, credentials, leadership, halt, local, links, observed) = Default::default();
         Self {
             settings,
+            opening,
             peer_address,
             tls,
             credentials,

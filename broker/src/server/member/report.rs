@@ -48,15 +48,26 @@ pub(super) fn changes(before: &View, view: &View) {
             min_insync_replicas = view.floor, "the replica set has changed"
         );
     }
-    if view.role == Role::Leader && view.commits_blocked() && !(before.role == Role::Leader && before.commits_blocked())
-    {
-        tracing::warn!(
-            silent = ?Vec::from_iter(&view.silent),
-            "writes are blocked by a silent member that cannot be removed from the in-sync replicas. Start that member"
-        );
-    }
     if view.unclean_epoch == Some(epoch) && before.unclean_epoch != view.unclean_epoch {
         tracing::warn!(epoch, "the leader was elected uncleanly, so acknowledged records may have been lost");
+    }
+}
+
+/// Counts the ticks for which a leader's commits have been blocked. A change of the row blocks them for a moment.
+#[derive(Default)]
+pub(super) struct Blockage(u32);
+
+impl Blockage {
+    const TICKS_TOLERATED: u32 = 5;
+
+    pub(super) fn tick(&mut self, view: &View) {
+        self.0 = if view.role == Role::Leader && view.commits_blocked() { self.0.saturating_add(1) } else { 0 };
+        if self.0 == Self::TICKS_TOLERATED {
+            tracing::warn!(
+                silent = ?Vec::from_iter(&view.silent),
+                "writes are blocked by a silent member that cannot be removed from the in-sync replicas. Start that member"
+            );
+        }
     }
 }
 

@@ -253,11 +253,9 @@ impl Term {
     }
 
     /// The reason that the member should neither lead nor be relied on, if there is one.
-    pub(super) fn failure(&self) -> Option<String> {
+    pub(super) fn failure(&self, sync_delay: Duration) -> Option<String> {
         let partitions = &self.state().partitions;
-        // A follower with a stuck disk lags, so its leader notices.
-        let is_stuck =
-            self.is_leader() && partitions.scheduler.longest_job() > self.state().config.cluster.lag_time_max;
+        let is_stuck = self.is_leader() && sync_delay > self.state().config.cluster.lag_time_max;
         let write_failure =
             || Some(format!("a write failed: {}", partitions.space.reserve().and_then(Reserve::failure)?.message));
         let stuck = || is_stuck.then(|| "a sync has taken longer than replica.lag.time.max.ms".to_owned());

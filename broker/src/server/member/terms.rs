@@ -89,8 +89,8 @@ impl Terms {
         self.lead_at = Instant::now() + delay;
     }
 
-    pub(super) fn failure(&self) -> Option<String> {
-        self.current.as_ref().map_or_else(|| self.open_failure.clone(), Term::failure)
+    pub(super) fn failure(&self, sync_delay: Duration) -> Option<String> {
+        self.current.as_ref().map_or_else(|| self.open_failure.clone(), |term| term.failure(sync_delay))
     }
 
     /// Whether a follower has had a failure for `interval` that only [`Change::Reopen`] can end.
@@ -103,7 +103,12 @@ impl Terms {
     pub(super) async fn close(&mut self) -> Result<(), StopError> {
         let Some(term) = self.current.take() else { return Ok(()) };
         let (state, storage) = (term.end().await, Arc::clone(&self.storage));
-        tokio::task::spawn_blocking(move || storage.close(&state)).await.map_err(|_| StopError::RuntimeEnded)?
+        let close = move || {
+            // A change of topics can outlast its request, and must not touch the next term's directories.
+            drop(state.hold_changes());
+            storage.close(&state)
+        };
+        tokio::task::spawn_blocking(close).await.map_err(|_| StopError::RuntimeEnded)?
     }
 
     async fn close_or_warn(&mut self) {
@@ -154,6 +159,7 @@ impl Terms {
     }
 
     async fn open(&self, epoch: Option<i32>) -> Result<Term, StartError> {
+        let _opening = self.shared.opening.lock().await;
         let (config, end) = (self.shared.config(), CancellationToken::new());
         let (hub, role) = match epoch {
             None => (ReplicationHub::follower(), CatalogueRole::Follower),
