@@ -8,7 +8,7 @@ mod tests;
 
 use std::io;
 use std::path::Path;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Once};
 
 use parking_lot::Mutex;
@@ -23,8 +23,8 @@ use crate::metadata::checkpoints::{self, Checkpoints};
 use crate::metrics::Metrics;
 use crate::partition::sync::{DirtyBytes, SyncScheduler};
 use crate::partition::{
-    ClosingSync, DeferredSyncs, GuardedDisk, Journal, LogMemory, PartitionShared, ReplicationHub, Reserve, Signal,
-    SpaceGuard,
+    ClosingSync, DeferredSyncs, GuardedDisk, Journal, LogMemory, Partition, PartitionShared, ReplicationHub, Reserve,
+    Signal, SpaceGuard,
 };
 use crate::security::authentication::LoadedSecurity;
 use crate::security::authorizer::Authorizer;
@@ -35,9 +35,13 @@ use crate::storage::data_directory::{DataDirectory, DataDirectoryError};
 use crate::storage::decompression::DecompressionPool;
 use crate::storage::disk::{Disk, OpenFiles, is_out_of_space};
 use crate::storage::journal;
+use crate::storage::log::LogError;
 
 /// Logs to be closed above which the whole file system is synced instead of each file.
 const SYNCED_ONE_BY_ONE_MAX: usize = 64;
+
+/// The logs that a member closes at once. Each takes up to eight syncs, and a change of leader waits for them.
+const MEMBER_CLOSING_THREADS: usize = 16;
 
 /// [`DataDirectory::open`] or [`DataDirectory::open_as_member`].
 type OpenDirectory = fn(Arc<dyn Disk>, &Path, i32) -> Result<DataDirectory, DataDirectoryError>;
@@ -204,9 +208,8 @@ impl Storage {
             }
         }
         let sync = if unsaved.len() > SYNCED_ONE_BY_ONE_MAX { ClosingSync::Whole } else { ClosingSync::OneByOne };
-        for partition in &unsaved {
-            partition.close(sync).map_err(CatalogueError::from)?;
-        }
+        let threads = if state.partitions.replication.is_some() { MEMBER_CLOSING_THREADS } else { 1 };
+        close_partitions(&unsaved, sync, threads).map_err(CatalogueError::from)?;
         if sync == ClosingSync::Whole {
             let root = state.data_directory();
             if let Err(source) = state.partitions.disk().sync_all(root) {
@@ -226,6 +229,21 @@ impl Storage {
         }
         Ok(())
     }
+}
+
+/// Closes logs on up to `threads` threads, the caller's among them.
+fn close_partitions(partitions: &[&Arc<Partition>], sync: ClosingSync, threads: usize) -> Result<(), LogError> {
+    let next = AtomicUsize::new(0);
+    let close_some = || {
+        std::iter::from_fn(|| partitions.get(next.fetch_add(1, Ordering::Relaxed)))
+            .try_for_each(|partition| partition.close(sync))
+    };
+    std::thread::scope(|scope| {
+        let spawn = |_| std::thread::Builder::new().name("log-close".to_owned()).spawn_scoped(scope, close_some).ok();
+        let others: Vec<_> = (1..threads.min(partitions.len())).filter_map(spawn).collect();
+        close_some()?;
+        others.into_iter().try_for_each(|other| other.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)))
+    })
 }
 
 /// The epoch to lead in. If the disk has no room to store a new one, appends wait until [`BrokerState::complete_start`] has stored it.

@@ -88,6 +88,26 @@ fn an_old_row_after_a_failover_of_the_arbiter_is_repaired() {
 }
 
 #[test]
+fn an_operator_repairs_a_lost_row_and_a_wiped_member_then_joins() {
+    let mut set = Set::formed(3, &[]);
+    set.produce("kept");
+    let wiped = set.followers()[0];
+    set.kill(wiped);
+    set.wipe(wiped);
+    set.await_in_sync(&set.running());
+    set.arbiter.fail_over_to(None);
+    set.wait_for("the placeholder", || set.arbiter.row());
+    set.start(wiped);
+    set.wait_for("the wait", || set.status(wiped).arbiter_problem.filter(|it| it.contains("has lost")));
+    // A command that has timed out may still take effect.
+    let is_repaired =
+        || set.execute(ReplicaSetCommand::Repair).err().is_none_or(|it| it.to_string().contains("current"));
+    set.wait_for("the repair", || is_repaired().then_some(()));
+    set.await_in_sync(&[1, 2, 3]);
+    assert_eq!(set.values(), ["kept"]);
+}
+
+#[test]
 fn a_leader_that_returns_with_an_empty_disk_copies_everything_again() {
     let mut set = Set::formed(3, &[]);
     set.produce("kept");

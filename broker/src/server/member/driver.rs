@@ -34,6 +34,8 @@ const REOPEN_TIMEOUTS: u32 = 3;
 const REPORT_INTERVAL: Duration = Duration::from_secs(5);
 /// How long new clients wait in the listeners' backlog for a term, before they are sent to the other members.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a disk must have had room before it causes another handover. A new term reports room until it has looked.
+const SPACE_RECOVERY: Duration = Duration::from_secs(60);
 
 pub(super) struct Driver {
     machine: Machine,
@@ -63,8 +65,8 @@ pub(super) struct Driver {
     next_command: u64,
     /// The floor and `unclean.leader.election.enable`, as the machine has them.
     dynamic_settings: (usize, bool),
-    /// Whether this member has tried to hand over since its disk became nearly full.
-    has_yielded_for_space: bool,
+    /// If this member has tried to hand over because its disk is nearly full: the last time that the disk was.
+    yielded_for_space: Option<Instant>,
     has_ended: bool,
 }
 
@@ -100,7 +102,7 @@ impl Driver {
             answers: HashMap::new(),
             next_command: 0,
             dynamic_settings: (config.floor(), config.elects_uncleanly()),
-            has_yielded_for_space: false,
+            yielded_for_space: None,
             has_ended: false,
         }
     }
@@ -327,10 +329,12 @@ impl Driver {
     fn check_space(&mut self) {
         let Some(partitions) = self.term().map(|term| &term.state().partitions) else { return };
         if !partitions.space.was_low() {
-            self.has_yielded_for_space = false;
-        } else if !self.has_yielded_for_space && self.shared.view.borrow().role == Role::Leader {
+            self.yielded_for_space.take_if(|low_at| low_at.elapsed() >= SPACE_RECOVERY);
+        } else if self.yielded_for_space.is_some() {
+            self.yielded_for_space = Some(Instant::now());
+        } else if self.shared.view.borrow().role == Role::Leader {
             self.command(Command::Switchover { to: None }, None);
-            self.has_yielded_for_space = self.shared.view.borrow().role == Role::Draining;
+            self.yielded_for_space = (self.shared.view.borrow().role == Role::Draining).then(Instant::now);
         }
     }
 
