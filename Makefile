@@ -8,7 +8,7 @@ with = tests/peers/with.sh $(1) --
 with-if-asked = $(if $(filter-out 0 no false,$(PEERS)),$(call with,$(1)))
 
 .DEFAULT_GOAL := help
-.PHONY: help demo build test test-needs test-portable lint lint-text soak format bench bench-compare bench-cdc bench-capture bench-tracing backlog build-bench kubernetes simulate simulate-replicas fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances schema-registry mirror bench-features
+.PHONY: help demo build test test-needs test-portable lint lint-text soak format bench bench-compare bench-cdc bench-capture bench-tracing backlog build-bench kubernetes simulate simulate-replicas fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances schema-registry mirror bench-features bench-replicas
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:[^#]*## /\t/' | expand -t 18
@@ -82,6 +82,10 @@ bench-tracing: build-bench ## Measure the tracing overhead of broker and connect
 bench-features: ## Benchmark TLS, ACLs, KIP-848 and share groups beside Apache Kafka; needs root; ONLY="tls share", ROUNDS=3
 	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
 	python3 tests/benchmarks/run.py $(or $(PILLION),$(BUILD)/release/pillion) --rounds $(or $(ROUNDS),3) $(if $(ONLY),--only $(ONLY))
+
+bench-replicas: build-bench ## Benchmark a replica set beside three Apache Kafka nodes: failover, latency, throughput and memory; needs root; ONLY="kill loads", ROUNDS=3, BEFORE=program
+	@$(call with,kafka) python3 tests/benchmarks/replicas.py $(BUILD)/release/pillion $(BENCH) --rounds $(or $(ROUNDS),3) \
+		$(if $(BEFORE),--before $(BEFORE)) $(if $(ONLY),--only $(ONLY))
 
 backlog: build-bench ## Write a large log under a memory limit, read it back and verify it; SIZE=18G
 	@$(BENCH) backlog --directory $(BUILD)/bench $(if $(SIZE),--size $(SIZE)) $(BACKLOG_FLAGS)

@@ -4,11 +4,15 @@ import os
 import re
 import shlex
 import struct
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 
 from harness import Failed, any_broker, wait_for
 from protocol import Codec, batch, errors
+
+
+def number(value):
+    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
 
 
 def must(connection, api, version, /, **request):
@@ -64,16 +68,12 @@ def peak_megabytes(broker):
 
 
 @contextmanager
-def small_broker(program, folder, settings, **listener):
-    """Starts pillion in a cgroup with 64 MiB of memory and no swap, which needs root. Kafka is not limited."""
-    if program is None:
-        with any_broker(None, folder, settings, **listener) as broker:
-            yield broker
-        return
+def memory_limited(program, folder):
+    """Yields a script in `folder` that runs `program` in a cgroup with 64 MiB of memory and no swap. It needs root."""
     parent, limit, swap = Path("/sys/fs/cgroup/memory"), "memory.limit_in_bytes", "memory.swappiness"
     if not parent.is_dir():
         parent, limit, swap = parent.parent, "memory.max", "memory.swap.max"
-    cgroup = parent / f"pillion-bench-{os.getpid()}"
+    cgroup = parent / f"pillion-bench-{os.getpid()}-{folder.name}"
     try:
         cgroup.mkdir()
     except OSError as error:
@@ -85,7 +85,16 @@ def small_broker(program, folder, settings, **listener):
         wrapper = folder / "limited"
         wrapper.write_text(f'#!/bin/sh\necho $$ >{cgroup}/cgroup.procs && exec {shlex.quote(str(program))} "$@"\n')
         wrapper.chmod(0o755)
-        with any_broker(wrapper, folder, settings, **listener) as broker:
-            yield broker
+        yield wrapper
     finally:
         cgroup.rmdir()
+
+
+@contextmanager
+def small_broker(program, folder, settings, **listener):
+    """Starts pillion with 64 MiB of memory. Kafka is not limited."""
+    with (
+        memory_limited(program, folder) if program else nullcontext() as limited,
+        any_broker(limited, folder, settings, **listener) as broker,
+    ):
+        yield broker

@@ -15,13 +15,10 @@ sys.path[:0] = [str(TESTS / "peers"), str(TESTS / "groups")]
 
 from grouped import join, members, share
 from harness import scratch_folder
+from measuring import number
 from secured import acls, connections, tls, tls_synced
 
 BENCHMARKS = {one.__name__: one for one in (tls, tls_synced, acls, connections, join, members, share)}
-
-
-def number(value):
-    return f"{value:,.0f}" if value >= 100 else f"{value:.3g}"
 
 
 def main():
