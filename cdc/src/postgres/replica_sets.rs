@@ -67,7 +67,7 @@ pub struct ReplicaSetRow {
     pub document: String,
 }
 
-/// A failed call of a [`ReplicaSetTable`]. The message contains neither the URL nor a document.
+/// A failed call of a [`ReplicaSetTable`]. The message contains neither a password nor a document.
 #[derive(Debug, Error)]
 #[error("{0}")]
 pub struct ReplicaSetTableError(String);
@@ -236,9 +236,7 @@ impl ReplicaSetTable {
                 format!("{}. {PRIVILEGES}", refusal.message())
             }
             Some(refusal) => refusal.message().to_owned(),
-            None => causes::text(error)
-                .replace(&self.url.to_string(), "the database")
-                .replace("postgres.url", "cluster.postgres"),
+            None => causes::text(error).replace("postgres.url", "cluster.postgres"),
         })
     }
 }

@@ -41,7 +41,7 @@ async fn eventually_read(table: &ReplicaSetTable) -> (ServerHistory, Option<Repl
 async fn one_of_several_swaps_wins_and_survives_a_crash() -> Result<()> {
     // An asynchronous commit would stay in memory until the crash.
     let mut server = Server::start_with(&["synchronous_commit=off", "wal_writer_delay=10s"]).await?;
-    let members = [(); 3].map(|()| table(&server.url(), "it's"));
+    let members = [(); 3].map(|()| table(&server.url().replace('@', &format!(":{SECRET}@")), "it's"));
     let (history, stored) = members[0].read().await?;
     assert!(stored.is_none() && history.timeline == 1);
     let mut expected = None;
@@ -67,7 +67,7 @@ async fn one_of_several_swaps_wins_and_survives_a_crash() -> Result<()> {
     server.stop_immediately().await?;
     let unknown = members[0].swap(Some(100), &row(101, history)).await.unwrap_err().to_string();
     let unreachable = members[0].read().await.err().context("the server is down")?.to_string();
-    assert!(!format!("{unknown} {unreachable}").contains("postgresql://"), "{unknown} {unreachable}");
+    assert!(!format!("{unknown} {unreachable}").contains(SECRET), "{unknown} {unreachable}");
     server.restart().await?;
     assert!(eventually_read(&members[0]).await == (history, Some(row(100, history))));
     Ok(())

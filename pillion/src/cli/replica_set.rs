@@ -23,11 +23,11 @@ Examples:
   pillion cluster remove 3 --cluster URL
 
 To form a set, start each node with its own node.id and addresses that the others can reach:
-  pillion broker --cluster URL --set node.id=1 --listen 10.0.0.1 --set cluster.listener=10.0.0.1:9093
+  pillion broker --cluster URL --set node.id=1 --listen HOST --set cluster.listener=HOST:9093
 The first node keeps its data, and the others start with empty data directories.
 
-These commands read the set's row in PostgreSQL, and connect to the members' cluster.listener. They
-take cluster.name and the TLS settings from --config, --set and PILLION_* variables, as a member does.")]
+These commands read the set's row in PostgreSQL, and connect to the members' cluster.listener.
+They take cluster.name and the TLS settings from --config, --set and PILLION_* variables.")]
 pub(super) struct Arguments {
     #[command(subcommand)]
     command: Command,

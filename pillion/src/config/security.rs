@@ -34,11 +34,10 @@ fn is_any_secured(protocols: &[(String, SecurityProtocol)]) -> bool {
     protocols.iter().any(|(_, protocol)| *protocol != SecurityProtocol::Plaintext)
 }
 
-/// Whether the broker is a member of a replica set whose connections are encrypted.
+/// Whether a replica set's connections are encrypted. A file that says so may leave `cluster.postgres` to a flag, which
+/// commands for the connectors do not get.
 fn has_peer_tls(settings: &Settings) -> bool {
-    let protocol = settings.get("cluster.security.protocol");
-    settings.contains_key(keys::CLUSTER_POSTGRES)
-        && protocol.is_some_and(|setting| setting.value.trim().eq_ignore_ascii_case("SSL"))
+    settings.get("cluster.security.protocol").is_some_and(|setting| setting.value.trim().eq_ignore_ascii_case("SSL"))
 }
 
 /// Whether the broker checks ACLs.
