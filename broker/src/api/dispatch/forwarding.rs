@@ -75,7 +75,7 @@ pub(in crate::api) fn write(call: Call) -> Flow {
             match attempt(&call, WRITE_TIMEOUT).await {
                 Ok(reply) => return reply.relay(call.responder),
                 Err(ForwardError::NotSent) => sleep(RETRY_DELAY).await,
-                Err(ForwardError::OutcomeUnknown) => break,
+                Err(ForwardError::OutcomeUnknown) => return call.responder.close(),
             }
         }
         if is_wanted(&call) && call.resources.accounts.failed_writes.is_due() {
