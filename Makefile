@@ -8,7 +8,7 @@ with = tests/peers/with.sh $(1) --
 with-if-asked = $(if $(filter-out 0 no false,$(PEERS)),$(call with,$(1)))
 
 .DEFAULT_GOAL := help
-.PHONY: help demo build test test-needs test-portable lint lint-text soak format bench bench-compare bench-cdc bench-capture bench-tracing backlog build-bench kubernetes simulate simulate-replicas fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances schema-registry mirror bench-features bench-replicas
+.PHONY: help demo build test test-needs test-portable lint lint-text soak format bench bench-compare bench-cdc bench-capture bench-tracing backlog build-bench kubernetes simulate simulate-replicas replica-faults fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances schema-registry mirror bench-features bench-replicas
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:[^#]*## /\t/' | expand -t 18
@@ -103,6 +103,11 @@ simulate: ## Check the log against a model on a simulated failing disk until a c
 simulate-replicas: ## Search the replica set's state machine at larger bounds, and run it with random faults; RUNS=10000, SEED=n is the first
 	PILLION_SEED=$(SEED) PILLION_RUNS=$(RUNS) $(CARGO) test --release --package pillion-broker --lib -- --ignored --nocapture \
 		--test-threads=1 membership::
+
+replica-faults: test-needs ## Check a replica set's clients for anomalies under kills, partitions, wiped disks and failovers; needs root; FAULTS=1000, SEED=n, JOBS=2
+	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
+	python3 tests/replicas/run.py $(or $(PILLION),$(BUILD)/release/pillion) --faults $(or $(FAULTS),1000) --jobs $(or $(JOBS),2) \
+		$(if $(SEED),--seed $(SEED)) $(REPLICA_FAULTS_FLAGS)
 
 test-portable: ## Run the broker's tests with the macOS replacements for Linux-only system calls
 	$(CARGO) test --package pillion-broker --features portable

@@ -31,6 +31,7 @@ mod minimal_saga;
 mod outbox_examples;
 mod paused;
 mod read_model;
+mod replica_faults;
 mod replica_set;
 mod saga;
 mod secured;

@@ -1,0 +1,99 @@
+"""Injects faults into a replica set under load, and checks the clients' history for anomalies, in the style of Jepsen.
+
+The faults are divided into independent runs with consecutive seeds. A run that fails keeps its logs, data and history.
+Needs root, iproute2, PostgreSQL with its client programs, a JDK, Maven and Python's venv module.
+"""
+
+import argparse
+import json
+import os
+import random
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+sys.dont_write_bytecode = True
+sys.path += [str(Path(__file__).resolve().parent.parent / name) for name in ("peers", "groups", "outgrow")]
+
+from faults import KINDS
+from group import python_with_librdkafka
+from harness import Failed
+from network import PRIVATE
+from scenario import Scenario
+from workload import java_jars
+
+
+def parse_options() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
+    add = parser.add_argument
+    add("pillion", type=os.path.abspath, help="the program")
+    add("--faults", type=int, default=100, help="the number of faults in all")
+    add("--faults-per-run", type=int, default=100, help="the number of faults between two checks of a fresh set")
+    add("--seed", type=int, default=random.randrange(1_000_000), help="the first run's seed")
+    add("--jobs", type=int, default=1, help="the number of runs at a time")
+    add("--kinds", nargs="+", choices=KINDS, default=KINDS, metavar="KIND", help="the kinds of fault")
+    add("--session-ms", type=int, default=600, help="the members' session timeout, which scales the faults' durations")
+    add("--client-timeout-ms", type=int, default=2000, help="the clients' request timeout")
+    add("--client-backoff-ms", type=int, default=50, help="the clients' first delay before a retry")
+    add("--deadline", type=int, default=120, help="the seconds in which the set and its clients must recover")
+    add("--set", action="append", default=[], metavar="KEY=VALUE", help="another setting for the members")
+    return parser.parse_args()
+
+
+def run_privately(options: argparse.Namespace, index: int) -> Counter[str] | None:
+    """Returns the counts of one run, or None if it failed."""
+    seed, faults = options.seed + index, min(options.faults_per_run, options.faults - index * options.faults_per_run)
+    folder = tempfile.mkdtemp(prefix=f"pillion-replicas-{seed}-")
+    # PostgreSQL runs as another user.
+    os.chmod(folder, 0o755)
+    own = json.dumps({**vars(options), "seed": seed, "faults": faults, "prove": index == 0, "folder": folder})
+    environment = {name: value for name, value in os.environ.items() if not name.startswith(("PILLION_", "OTEL_"))}
+    environment |= {"REPLICA_FAULTS_RUN": own}
+    started = time.monotonic()
+    done = subprocess.run([*PRIVATE, sys.executable, __file__], env=environment, capture_output=True, check=False)
+    if done.returncode != 0:
+        print(f"seed {seed}: {done.stderr.decode(errors='replace').strip()}\nSee {folder}.", flush=True)
+        return None
+    shutil.rmtree(folder)
+    print(f"seed {seed}: no anomaly in {faults} faults, {time.monotonic() - started:.0f} s", flush=True)
+    return Counter(json.loads(done.stdout))
+
+
+def main() -> None:
+    options = parse_options()
+    if options.faults < 1 or options.faults_per_run < 1:
+        sys.exit("--faults and --faults-per-run must be at least 1.")
+    if os.geteuid() != 0 or not shutil.which("ip"):
+        sys.exit("This test creates network namespaces. Run it as root, with iproute2 installed.")
+    try:
+        # The namespaces have no route to a package registry.
+        java_jars()
+        python_with_librdkafka()
+    except Failed as failure:
+        sys.exit(f"cannot fetch the clients: {failure}")
+    print(f"{options.faults} faults from seed {options.seed}", flush=True)
+    runs = range(-(-options.faults // options.faults_per_run))
+    with ThreadPoolExecutor(options.jobs) as pool:
+        results = list(pool.map(lambda index: run_privately(options, index), runs))
+    counts = sum(filter(None, results), Counter())
+    print(f"{sum(counts[kind] for kind in KINDS)} faults in runs without an anomaly:")
+    for name in sorted(counts, key=lambda name: (name not in KINDS, name)):
+        print(f"{counts[name]:9}  {name}")
+    if failed := [str(options.seed + index) for index in runs if results[index] is None]:
+        sys.exit(f"failed with seeds {', '.join(failed)}")
+
+
+if __name__ == "__main__":
+    if "REPLICA_FAULTS_RUN" not in os.environ:
+        main()
+    else:
+        own = argparse.Namespace(**json.loads(os.environ["REPLICA_FAULTS_RUN"]))
+        try:
+            print(json.dumps(Scenario(own, Path(own.folder)).run()))
+        except Failed as failure:
+            sys.exit(str(failure))
