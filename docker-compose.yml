@@ -79,7 +79,7 @@ x-service: &service
 x-member-environment: &member-environment
   PILLION_CONFIG: /etc/pillion/pillion.toml
   PILLION_CLUSTER: postgresql://shop:shop@ticker-db:5432/ticker # decides which member leads
-  PILLION_CLUSTER_LISTENER: 0.0.0.0:9093 # for the other members; it is advertised under the host name
+  PILLION_CLUSTER_LISTENER: 0.0.0.0:9093 # for the other members
   PILLION_POSTGRES: postgresql://shop:shop@ticker-db:5432/ticker # has the outbox
 
 x-member: &member
@@ -307,10 +307,10 @@ services:
   member-1:
     <<: *member
     build: { context: ., args: { PROFILE: "${PILLION_BUILD_PROFILE:-demo}" } }
-    hostname: member-1
     environment:
       <<: *member-environment
       PILLION_NODE_ID: 1
+      PILLION_CLUSTER_ADVERTISED_LISTENER: member-1
       PILLION_LISTENERS: INTERNAL://0.0.0.0:9092=member-1:9092,EXTERNAL://0.0.0.0:19092=127.0.0.1:${KAFKA_PORT_1:-19091}
     volumes: [member-1:/var/lib/pillion]
     ports:
@@ -320,10 +320,10 @@ services:
   member-2:
     <<: *member
     pull_policy: never # member-1 builds the image
-    hostname: member-2
     environment:
       <<: *member-environment
       PILLION_NODE_ID: 2
+      PILLION_CLUSTER_ADVERTISED_LISTENER: member-2
       PILLION_LISTENERS: INTERNAL://0.0.0.0:9092=member-2:9092,EXTERNAL://0.0.0.0:19092=127.0.0.1:${KAFKA_PORT_2:-19092}
     volumes: [member-2:/var/lib/pillion]
     ports:
@@ -333,10 +333,10 @@ services:
   member-3:
     <<: *member
     pull_policy: never # member-1 builds the image
-    hostname: member-3
     environment:
       <<: *member-environment
       PILLION_NODE_ID: 3
+      PILLION_CLUSTER_ADVERTISED_LISTENER: member-3
       PILLION_LISTENERS: INTERNAL://0.0.0.0:9092=member-3:9092,EXTERNAL://0.0.0.0:19092=127.0.0.1:${KAFKA_PORT_3:-19093}
     volumes: [member-3:/var/lib/pillion]
     ports:
