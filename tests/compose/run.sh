@@ -45,7 +45,7 @@ fi
 began=$(date +%s%3N)
 docker compose up --wait --wait-timeout 600
 echo "from images to all healthy: $(($(date +%s%3N) - began)) ms"
-docker image inspect --format 'image pillion: {{.Size}} bytes' pillion
+docker image inspect --format 'image pillion: {{.Size}} bytes' "pillion:${PILLION_BUILD_PROFILE:-demo}"
 docker compose run --rm orders
 python3 tests/compose/saga.py
 
