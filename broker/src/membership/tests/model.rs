@@ -308,9 +308,9 @@ impl Model {
 
     pub(super) fn wipe(&mut self, host: usize) {
         self.crash(host, false);
+        self.lose_log(host);
         self.world.hosts[host].saved = None;
         self.world.hosts[host].wipes += 1;
-        self.lose_log(host);
     }
 
     fn lose_log(&mut self, host: usize) {
@@ -318,7 +318,9 @@ impl Model {
         self.world.lost_disks += 1;
         let committed = self.logs.get(self.world.committed);
         let is_kept = self.world.hosts.iter().any(|host| self.logs.get(host.log).starts_with(committed));
-        if !is_kept && self.world.lost_disks < self.floor {
+        // A set of one member keeps one copy, whatever its floor.
+        let is_alone = self.world.hosts[host].saved.is_some_and(|saved| self.saved.get(saved).row.members.len() == 1);
+        if !is_kept && !is_alone && self.world.lost_disks < self.floor {
             self.world.violation = Some(Violation::LostRecord);
         }
     }

@@ -43,6 +43,8 @@ struct Bounds {
     budget: Budget,
     /// Whether statuses, stores, replies and progress reports are steps. If not, they follow each step at once.
     is_fine: bool,
+    /// Whether the old primary still responds after a failover.
+    keeps_old_primary: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -54,12 +56,23 @@ struct Budget {
 }
 
 fn bounds(size: usize, floor: usize, kinds: &'static [Fault], faults: u8, writes: u8) -> Bounds {
-    Bounds { size, floor, kinds, budget: Budget { faults, writes, appends: 1 }, is_fine: false }
+    Bounds {
+        size,
+        floor,
+        kinds,
+        budget: Budget { faults, writes, appends: 1 },
+        is_fine: false,
+        keeps_old_primary: true,
+    }
 }
 
 impl Bounds {
     fn fine(self) -> Self {
         Self { is_fine: true, ..self }
+    }
+
+    fn without_old_primary(self) -> Self {
+        Self { keeps_old_primary: false, ..self }
     }
 
     fn with_two_records(self) -> Self {
@@ -161,7 +174,8 @@ impl Search {
 
     fn steps(&self, state: &State) -> Vec<Step> {
         let (world, size, mut steps) = (&state.world, self.bounds.size, Vec::new());
-        for &is_on_old_primary in if world.old_primary.is_some() { &[false, true][..] } else { &[false] } {
+        let has_old_primary = world.old_primary.is_some() && self.bounds.keeps_old_primary;
+        for &is_on_old_primary in if has_old_primary { &[false, true][..] } else { &[false] } {
             steps.extend((0..size).map(|host| Step::Call { host, is_on_old_primary }));
             steps.extend(world.late_swap.map(|_| Step::LateSwap { is_on_old_primary }));
         }
@@ -312,7 +326,7 @@ fn rules() -> [(Mutation, Bounds); 9] {
         (Mutation::ShrinkBeforeSettled, bounds(2, 1, &[Cut], 1, 1)),
         (Mutation::NoFloor, bounds(2, 2, &[Cut, Wipe], 2, 1)),
         (Mutation::UncleanNotMarked, bounds(2, 1, &[Cut, UncleanElection], 2, 2)),
-        (Mutation::UncleanNotMarked, bounds(2, 1, &[Cut, Failover, ForcedRepair], 3, 3)),
+        (Mutation::UncleanNotMarked, bounds(2, 1, &[Cut, Failover, ForcedRepair], 3, 3).without_old_primary()),
         (Mutation::EpochReused, bounds(2, 1, &[Cut, LostAck, Crash], 3, 1).with_two_records()),
         (Mutation::NoGate, bounds(2, 2, &[Crash], 2, 2)),
         (Mutation::NoRepair, bounds(2, 1, &[Cut, Failover], 2, 2)),

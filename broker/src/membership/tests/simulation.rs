@@ -36,6 +36,8 @@ pub(super) struct Simulation {
     is_paused: [bool; HOSTS],
     /// A run deletes the row or wipes a disk, but not both: an empty node that finds no row creates another cluster.
     has_deleted_row: bool,
+    /// The members that have reported a failed log. They may be left unelectable although they have lost nothing.
+    has_failed: [bool; HOSTS],
     /// The rows that the primary has had.
     pub(super) history: Vec<Option<Id>>,
 }
@@ -52,6 +54,7 @@ impl Simulation {
             fetches: [true; HOSTS],
             is_paused: [false; HOSTS],
             has_deleted_row: false,
+            has_failed: [false; HOSTS],
             history: Vec::new(),
         }
     }
@@ -202,7 +205,10 @@ impl Simulation {
                 0 if host == 0 => (model.world.primary.row, self.has_deleted_row) = (None, true),
                 _ => model.wipe(host),
             },
-            17 => model.feed(host, if other == 0 { Input::LogFailed } else { Input::LogRecovered }),
+            17 => {
+                self.has_failed[host] |= other == 0;
+                model.feed(host, if other == 0 { Input::LogFailed } else { Input::LogRecovered });
+            }
             18 => (0..self.size).for_each(|host| model.feed(host, Input::Command(Command::Switchover { to: None }))),
             19 => model.feed(host, Input::Command(Command::Remove { node_id })),
             20 => model.feed(host, Input::Command(Command::SetPreferredLeader { node_id: Some(node_id) })),
@@ -240,9 +246,11 @@ impl Simulation {
             }
             let host = attempt % self.size;
             let has_lost_disk = self.model.world.lost_disks > 0;
+            let failed = self.has_failed.iter().filter(|has_failed| **has_failed).count() as u8;
             let commands = [
                 (has_failed_over && has_lost_disk).then_some(Command::Repair),
-                (self.model.world.lost_disks >= self.model.floor).then_some(Command::ElectUnclean),
+                (has_lost_disk && self.model.world.lost_disks + failed >= self.model.floor)
+                    .then_some(Command::ElectUnclean),
             ];
             commands.into_iter().flatten().for_each(|command| self.model.feed(host, Input::Command(command)));
             for (host, node_id) in
