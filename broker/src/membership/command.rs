@@ -30,7 +30,7 @@ pub(crate) enum Command {
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize, thiserror::Error)]
 pub(crate) enum CommandError {
     /// `leader` is the member to send the command to, if one is known.
-    #[error("this member is not the leader. Check `pillion cluster status`, and try again when the set has one")]
+    #[error("only the leader runs this command, and it was not reached. Check `pillion cluster status`, and try again")]
     NotLeader { leader: Option<NodeId> },
     #[error("node {0} is not a member of the replica set. `pillion cluster status` lists the members")]
     UnknownMember(NodeId),

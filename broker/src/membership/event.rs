@@ -184,8 +184,8 @@ pub(crate) enum Refusal {
     #[error("node {0} was removed from the replica set. To let it rejoin, run `pillion cluster add {0}`")]
     Removed(NodeId),
     #[error(
-        "the replica set already has the members {members:?}. To replace one, use its node.id or remove it; to add \
-         this node, run `pillion cluster add {node_id}`"
+        "the replica set already has the members {members:?}, and can have at most {MEMBERS_MAX}. To replace one, use \
+         its node.id. To add this node, remove a member if necessary, and run `pillion cluster add {node_id}`"
     )]
     Full { node_id: NodeId, members: Vec<NodeId> },
 }

@@ -139,10 +139,12 @@ impl Register {
             let own = self.latest().map_or(&settings.cluster_id, |row| &row.cluster_id);
             let has_data = self.latest.is_some() || !settings.is_empty;
             if has_data && *own != row.cluster_id {
-                let refusal = Refusal::OtherCluster { own: own.clone(), found: row.cluster_id.clone() };
-                self.state = ArbiterState::OtherCluster(row.cluster_id.clone());
+                if is_first || self.latest.is_none() {
+                    return Err(Refusal::OtherCluster { own: own.clone(), found: row.cluster_id.clone() });
+                }
                 // A running member keeps serving, as it does when the arbiter is down.
-                return if is_first || self.latest.is_none() { Err(refusal) } else { Ok(()) };
+                self.state = ArbiterState::OtherCluster(row.cluster_id.clone());
+                return Ok(());
             }
             if self.latest.is_none() && has_data && !row.has(&settings.member) {
                 return Err(Refusal::NotEmpty);

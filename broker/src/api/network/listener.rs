@@ -11,6 +11,7 @@ use rustix::net::sockopt;
 use tokio::net::{TcpListener, lookup_host};
 
 use crate::config::ListenerConfig;
+use crate::config::cluster::PEER_LISTENER;
 
 /// A name and the address that metadata gives for it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -76,11 +77,14 @@ fn advertised(config: &ListenerConfig, bound: SocketAddr) -> (String, u16) {
         return (host, port);
     }
     let host = hostname();
+    let fix = match config.name == PEER_LISTENER {
+        true => "set cluster.advertised.listener".to_owned(),
+        false => format!("use NAME://{}=HOST", config.bind),
+    };
     tracing::warn!(
         listener = config.name,
         advertised = host,
-        "the listener is bound to all interfaces, so it advertises this machine's host name. To advertise another host, use NAME://{}=HOST",
-        config.bind
+        "the listener is bound to all interfaces, so it advertises this machine's host name. To advertise another host, {fix}"
     );
     (host, port)
 }
