@@ -23,6 +23,9 @@ pub(super) fn changes(before: &View, view: &View) {
         match (&before.arbiter, &view.arbiter) {
             (ArbiterState::Unread, ArbiterState::Current)
             | (ArbiterState::Unreachable(_), ArbiterState::Unreachable(_)) => {}
+            (_, ArbiterState::Repairing { missing }) if missing.is_empty() => {
+                tracing::info!("repairing the replica set's row in PostgreSQL, which may be out of date")
+            }
             (_, ArbiterState::Current | ArbiterState::Unread) => tracing::info!("{}", view.arbiter),
             (_, problem) => {
                 tracing::warn!("this member can neither be elected nor change the in-sync replicas: {problem}")
