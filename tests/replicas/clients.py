@@ -10,6 +10,7 @@ import sys
 import threading
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from itertools import count, islice
 from pathlib import Path
@@ -80,6 +81,15 @@ def retry(call: Callable[..., None], *arguments: Any) -> None:
                 raise
 
 
+def send_offsets(producer: Producer, *arguments: Any) -> None:
+    """librdkafka 2.16 can block here forever, whatever the timeout, if the cached coordinator has left the metadata:
+    https://github.com/confluentinc/librdkafka/issues/5511. The caller then replaces the producer."""
+    executor = ThreadPoolExecutor(1)
+    sending = executor.submit(retry, producer.send_offsets_to_transaction, *arguments)
+    executor.shutdown(wait=False)
+    sending.result(TIMEOUT_MS / 1000)
+
+
 def copy(name: str, log: Log) -> None:
     consumer = Consumer({**CONSUMER, "client.id": name, "group.id": name})
     numbers, transactions = count(), count(1)
@@ -103,7 +113,7 @@ def copy(name: str, log: Log) -> None:
                 producer.produce("copies", VALUE, key, message.offset() % PARTITIONS)
             ends = {message.partition(): message.offset() + 1 for message in messages}
             offsets = [TopicPartition("source", *end) for end in ends.items()]
-            retry(producer.send_offsets_to_transaction, offsets, consumer.consumer_group_metadata())
+            send_offsets(producer, offsets, consumer.consumer_group_metadata())
             producer.flush()
             # Faults should find transactions open.
             time.sleep(0.05)
@@ -123,8 +133,8 @@ def copy(name: str, log: Log) -> None:
     while True:
         try:
             copy_until_abandoning(Producer({**PRODUCER, "client.id": name, "transactional.id": name}))
-        except KafkaException as error:
-            log("error", error)
+        except (KafkaException, TimeoutError) as error:
+            log("error", repr(error))
             time.sleep(BACKOFF_MS / 1000)
 
 
@@ -174,3 +184,5 @@ def run(client: Callable[[str, Log], None], name: str) -> None:
 ROLES = {"producer": produce, "copier": copy, **{name: partial(read, name) for name in ("classic", "consumer")}}
 for role, client in ROLES.items():
     threading.Thread(target=run, args=(client, f"librdkafka-{role}")).start()
+# Executors refuse work once the main thread has ended.
+threading.Event().wait()
