@@ -51,6 +51,15 @@ impl Situation<'_> {
             || self.peers.status(leader).is_some_and(|status| status.row.epoch == epoch && status.leading.is_none())
     }
 
+    /// Whether the leader can connect here, and reports that it cannot meet the floor without this member.
+    fn blocks_leader(&self) -> bool {
+        let status = self.peers.status(self.row.leader).filter(|status| status.row.epoch == self.row.epoch);
+        let leading = status.filter(|_| !self.peers.is_lost(self.row.leader)).and_then(|it| it.leading.as_ref());
+        leading.is_some_and(|Leading { in_sync, silent, .. }| {
+            silent.contains(&self.node_id()) && in_sync.difference(silent).count() < self.row.floor
+        })
+    }
+
     /// The other members with every committed record that are running and able to lead.
     pub(super) fn rivals(&self) -> impl Iterator<Item = NodeId> {
         self.others().filter(|node_id| self.row.is_electable(*node_id) && self.peers.is_healthy(*node_id))
@@ -143,7 +152,9 @@ impl Candidacy {
             _ => 0,
         };
         let is_asked = !at.has_failed && at.leader().is_some_and(|leader| leader.successor == Some(at.node_id()));
-        if is_asked || (has_waited(self.lost_since_ms, wait_ms) && 1 + at.peers.witnesses(at.row) >= at.row.copies()) {
+        // A leader that cannot be reached at its advertised address can still follow, so it counts as a witness.
+        let supporters = 1 + at.peers.witnesses(at.row) + usize::from(at.blocks_leader());
+        if is_asked || (has_waited(self.lost_since_ms, wait_ms) && supporters >= at.row.copies()) {
             at.elect(next);
         }
     }

@@ -339,6 +339,21 @@ fn an_advertised_address_that_is_taken_or_unreachable_is_refused() {
     assert_eq!(set.view(0).members.len(), 2);
 }
 
+#[test]
+fn a_leader_that_nobody_can_reach_is_replaced_by_the_only_other_member() {
+    let mut set = formed(3, 2);
+    assert_eq!(set.command(0, Command::SetPreferredLeader { node_id: Some(2) }), Ok(()));
+    set.kill(2);
+    set.model.settings[2].member.peer_address = "host:6".to_owned();
+    set.model.start(2);
+    set.pass(1);
+    set.assert_whole(3);
+    set.kill(0);
+    assert!(set.run_until(1, |set| set.view(2).role == Role::Elected));
+    set.assert_whole(2);
+    assert_eq!(set.view(2).leader, Some(1));
+}
+
 /// Ways for the arbiter to lose the last row.
 const ROLLBACKS: [fn(&mut Simulation); 3] = [
     |set| set.fail_over(1),

@@ -22,7 +22,8 @@ pub(super) fn changes(before: &View, view: &View) {
     if view.arbiter != before.arbiter {
         match (&before.arbiter, &view.arbiter) {
             (ArbiterState::Unread, ArbiterState::Current)
-            | (ArbiterState::Unreachable(_), ArbiterState::Unreachable(_)) => {}
+            | (ArbiterState::Unreachable(_), ArbiterState::Unreachable(_))
+            | (ArbiterState::Repairing { .. }, ArbiterState::Repairing { .. }) => {}
             (_, ArbiterState::Repairing { missing }) if missing.is_empty() => {
                 tracing::info!("repairing the replica set's row in PostgreSQL, which may be out of date")
             }
