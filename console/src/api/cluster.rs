@@ -88,7 +88,9 @@ impl ClusterClient {
         self.get().await
     }
 
-    fn check_leader(&self) -> Result<(), ApiError> {
+    /// # Errors
+    /// On a follower that cannot reach the leader as a client.
+    pub(super) fn check_leader(&self) -> Result<(), ApiError> {
         if !self.watched.is_secured() || !self.watched.is_follower() {
             return Ok(());
         }
@@ -96,7 +98,7 @@ impl ClusterClient {
         let fix = leader
             .map_or_else(|| "the replica set has none at the moment".to_owned(), |id| format!("open node {id}'s"));
         let reason = format!(
-            "this node is a follower, and only the leader's console shows records, offsets and consumer groups; {fix}"
+            "this node is a follower, and only the leader's console shows records, offsets, groups and connectors; {fix}"
         );
         Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, reason))
     }

@@ -28,6 +28,7 @@ pub(super) async fn list(State(api): State<Api>) -> Json<Value> {
 /// Answers `/api/connector`: asks its database and its cluster, which takes a moment.
 pub(super) async fn describe(State(api): State<Api>, Query(asked): Query<Asked>) -> Result<Json<Value>, ApiError> {
     let connector = find(&api, &asked.name)?;
+    api.cluster.check_leader()?;
     let mut document = summary(&connector);
     // Captured tables are listed by `/api/captured-tables`, which is paged and applies the ACLs.
     let is_outbox = !connector.config.capture.is_enabled();
