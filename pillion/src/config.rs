@@ -39,5 +39,5 @@ pub(crate) use keys::{
 pub(crate) use layers::{Layers, Origin};
 pub(crate) use properties::read_properties;
 pub(crate) use security::has_authorizer;
-pub(crate) use typed::{Configuration, Parts};
+pub(crate) use typed::{Configuration, Parts, replica_set_access};
 pub(crate) use values::{CREDENTIALS_IN_ADDRESS, normalized};

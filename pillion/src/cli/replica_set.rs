@@ -12,7 +12,7 @@ use super::flags::{ConfigurationFlags, ReplicaSetFlags};
 use super::process::{self, Kind};
 use super::text::{Table, or_dash, write_columns, write_json};
 use crate::arbiter::PostgresArbiter;
-use crate::config::Parts;
+use crate::config::{Parts, replica_set_access};
 
 /// Show and change a replica set: two or three brokers that hold the same data
 #[derive(Debug, Args)]
@@ -145,8 +145,9 @@ impl Arguments {
 impl Flags {
     async fn connect(&self) -> Result<ReplicaSetAdmin> {
         let parts = Parts { broker: true, connector: false };
-        let configuration = self.configuration.read(parts, |layers| self.replica_set.add_to(layers))?;
-        let (url, config) = configuration.arbiter.zip(configuration.broker).context(
+        let layers = self.configuration.layers(parts, |layers| self.replica_set.add_to(layers));
+        let (url, config) = replica_set_access(layers)?;
+        let url = url.context(
             "no replica set is configured; pass --cluster postgresql://user:password@host:port/database, set \
              PILLION_CLUSTER, or pass a member's file with --config. For any other cluster, use `pillion status`",
         )?;

@@ -109,6 +109,30 @@ impl Configuration {
     }
 }
 
+/// `cluster.postgres`, and the settings with which a command reaches the members. The others are not checked, because a
+/// member's file may be complete only with that member's flags, and on its machine.
+///
+/// # Errors
+/// Every problem at once.
+pub(crate) fn replica_set_access(layers: Layers) -> Result<(Option<PostgresUrl>, BrokerConfig), ConfigurationError> {
+    let secrets = layers.secrets();
+    let (Said { plain, of_broker, .. }, problems, warnings) = layers.into_parts();
+    let mut reader = Reader { settings: plain, problems, warnings };
+    let mut config = BrokerConfig::new(keys::DEFAULT_DATA_DIR, "");
+    let is_needed = |key: &str| {
+        matches!(key, "cluster.name" | "cluster.security.protocol")
+            || keys::listeners::base(key).is_some_and(|name| name.starts_with("ssl."))
+    };
+    for (key, setting) in reader.settings.iter().chain(&of_broker).filter(|(key, _)| is_needed(key)) {
+        if let Err(error) = config.set(key, &setting.value) {
+            reader.problems.push(format!("{error} ({})", setting.origin));
+        }
+    }
+    let url = reader.arbiter(&config);
+    ConfigurationError::unless_none(reader.problems.iter().map(|problem| secrets.message(problem)).collect())?;
+    Ok((url, config))
+}
+
 struct Reader {
     settings: Settings,
     problems: Vec<String>,

@@ -113,3 +113,13 @@ fn members_may_use_tls_although_no_client_listener_does() {
         assert!(read(&[tls[0], &setting], BROKER).unwrap_err().to_string().contains("has no effect"));
     }
 }
+
+#[test]
+fn a_command_reaches_a_replica_set_with_a_file_that_lacks_the_members_flags() {
+    let mut layers = Layers::default();
+    let given = ["cluster.postgres=postgresql://me@db/sets", "cluster.name=shop", "ssl.keystore.location=/missing"];
+    given.iter().for_each(|assignment| layers.add_set(assignment, &[Part::Broker]));
+    layers.add_set("sasl.enabled.mechanisms=PLAIN", &[Part::Broker]);
+    let (url, config) = replica_set_access(layers).unwrap();
+    assert!(url.is_some() && config.cluster_name() == "shop");
+}
