@@ -378,4 +378,4 @@ async def check_a_replica_set_on_its_leader_and_on_a_follower(browser, program, 
                 await shown(browser, follower.url + "/#/", "This node is a follower")
                 await shown(browser, follower.url + "/#/groups", "billing")
                 await shown(browser, follower.url + "/#/topic/payments/messages", "first payment")
-                await browser.open("about:blank")
+                await browser.open(database.url + "/#/")
