@@ -68,7 +68,8 @@ public class Clients {
 
     void produce() throws InterruptedException {
         var window = new Semaphore(100);
-        try (var producer = producer(Map.of("delivery.timeout.ms", Integer.MAX_VALUE, "max.block.ms", Integer.MAX_VALUE))) {
+        int forever = Integer.MAX_VALUE;
+        try (var producer = producer(Map.of("delivery.timeout.ms", forever, "max.block.ms", forever))) {
             while (!Files.exists(folder.resolve("drain"))) {
                 for (int sent = 0; sent < 2 && window.tryAcquire(); sent++, numbers++) {
                     String key = name + ":" + numbers;
@@ -116,7 +117,8 @@ public class Clients {
             producer.beginTransaction();
             var ends = new HashMap<TopicPartition, OffsetAndMetadata>();
             for (var record : records) {
-                String key = name + ":" + numbers++ + ":" + transaction + ":" + record.partition() + ":" + record.offset();
+                String source = record.partition() + ":" + record.offset();
+                String key = name + ":" + numbers++ + ":" + transaction + ":" + source;
                 producer.send(new ProducerRecord<>("copies", (int) record.offset() % PARTITIONS, key, VALUE));
                 ends.put(new TopicPartition("source", record.partition()), new OffsetAndMetadata(record.offset() + 1));
             }
@@ -141,8 +143,8 @@ public class Clients {
     }
 
     void rewind(KafkaConsumer<String, String> consumer) {
-        Set<TopicPartition> partitions =
-            IntStream.range(0, PARTITIONS).mapToObj(index -> new TopicPartition("source", index)).collect(Collectors.toSet());
+        Set<TopicPartition> partitions = IntStream.range(0, PARTITIONS)
+            .mapToObj(index -> new TopicPartition("source", index)).collect(Collectors.toSet());
         consumer.assign(partitions);
         var offsets = consumer.committed(partitions);
         logOffsets("fetched", offsets);
@@ -167,7 +169,8 @@ public class Clients {
                     for (var record : consumer.poll(Duration.ofMillis(100))) {
                         log("read", record.topic(), record.partition(), record.offset(), record.key());
                         var partition = new TopicPartition(record.topic(), record.partition());
-                        uncommitted.put(partition, new OffsetAndMetadata(ends.merge(partition, record.offset() + 1, Math::max)));
+                        long end = ends.merge(partition, record.offset() + 1, Math::max);
+                        uncommitted.put(partition, new OffsetAndMetadata(end));
                     }
                 }
                 if (!uncommitted.isEmpty()) {
@@ -188,8 +191,9 @@ public class Clients {
     }
 
     KafkaConsumer<String, String> consumer(Map<String, Object> own) {
-        var settings = settings(Map.of("group.id", name, "isolation.level", "read_committed", "enable.auto.commit", false,
-            "auto.offset.reset", "earliest", "fetch.min.bytes", 10_000, "fetch.max.wait.ms", 100), own);
+        var settings = settings(Map.of("group.id", name, "isolation.level", "read_committed",
+            "enable.auto.commit", false, "auto.offset.reset", "earliest", "fetch.min.bytes", 10_000,
+            "fetch.max.wait.ms", 100), own);
         return new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer());
     }
 
@@ -202,7 +206,7 @@ public class Clients {
     }
 
     void logOffsets(String kind, Map<TopicPartition, OffsetAndMetadata> offsets) {
-        offsets.forEach((one, offset) -> log(kind, one.topic(), one.partition(), offset == null ? -1 : offset.offset()));
+        offsets.forEach((one, end) -> log(kind, one.topic(), one.partition(), end == null ? -1 : end.offset()));
     }
 
     /** One write per line, so that the lines of several processes do not mix. */

@@ -130,7 +130,7 @@ def reads(evidence: Evidence) -> Anomalies:
 
 
 def offsets(evidence: Evidence) -> Anomalies:
-    """Once a committed offset was acknowledged or returned, no lower one is returned, and no reader resumes below it."""
+    """Once an offset was acknowledged or returned, no lower one is returned, and no reader resumes below it."""
     highest: dict[tuple[str, Partition], int] = {}
     resumes_at: dict[tuple[str, Partition], int] = {}
     for event in evidence.events:

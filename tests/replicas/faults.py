@@ -161,7 +161,7 @@ class Nemesis:
         command = self._set.switch_over()
         yield ""
         wait_for("the switchover command to exit", lambda: command.poll() is not None, 180, pause=0.02)
-        self.counts["(switchovers that succeeded)"] += command.returncode == 0
+        self.counts["switchovers that succeeded"] += command.returncode == 0
 
     def restart_arbiter(self) -> Fault:
         self._set.arbiter.primary.crash()
@@ -181,6 +181,6 @@ class Nemesis:
         with self._set.network.cut(both_ways(arbiter.primary.host, [arbiter.standby.host])):
             command = self._set.switch_over()
             yield ""
-            self.counts["(failovers that lost a row)"] += arbiter.fail_over()
+            self.counts["failovers that lost a row"] += arbiter.fail_over()
         arbiter.standby.follow(arbiter.primary)
         wait_for("the switchover command to exit", lambda: command.poll() is not None, 180, pause=0.02)

@@ -14,7 +14,7 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor, as_completed
 from pathlib import Path
 
 sys.dont_write_bytecode = True
@@ -78,14 +78,24 @@ def main() -> None:
         sys.exit(f"cannot fetch the clients: {failure}")
     print(f"{options.faults} faults from seed {options.seed}", flush=True)
     runs = range(-(-options.faults // options.faults_per_run))
-    with ThreadPoolExecutor(options.jobs) as pool:
-        results = list(pool.map(lambda index: run_privately(options, index), runs))
-    counts = sum(filter(None, results), Counter())
-    print(f"{sum(counts[kind] for kind in KINDS)} faults in runs without an anomaly:")
-    for name in sorted(counts, key=lambda name: (name not in KINDS, name)):
-        print(f"{counts[name]:9}  {name}")
-    if failed := [str(options.seed + index) for index in runs if results[index] is None]:
-        sys.exit(f"failed with seeds {', '.join(failed)}")
+    counts: Counter[str] = Counter()
+    failed = []
+    pool = ThreadPoolExecutor(options.jobs)
+    try:
+        seeds = {pool.submit(run_privately, options, index): options.seed + index for index in runs}
+        for finished in as_completed(seeds):
+            if (result := finished.result()) is None:
+                failed.append(seeds[finished])
+                continue
+            counts += result
+            faults = ", ".join(f"{kind} {counts[kind]}" for kind in options.kinds)
+            others = ", ".join(f"{name} {count}" for name, count in counts.items() if name not in KINDS)
+            total = sum(counts[kind] for kind in KINDS)
+            print(f"  {total} faults in runs without an anomaly: {faults}\n  {others}", flush=True)
+    finally:
+        pool.shutdown(cancel_futures=True)
+    if failed:
+        sys.exit(f"failed with the seeds {sorted(failed)}")
 
 
 if __name__ == "__main__":

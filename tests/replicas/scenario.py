@@ -53,7 +53,7 @@ class Scenario:
         counts = self._nemesis.counts + summarize(evidence)
         if options.prove:
             self._history.note("planting anomalies")
-            counts["(planted anomalies reported)"] = planted.prove(self._set, evidence, self._collect, options.deadline)
+            counts["planted anomalies reported"] = planted.prove(self._set, evidence, self._collect, options.deadline)
         return counts
 
     def _recover(self) -> None:
@@ -71,13 +71,13 @@ def summarize(evidence: Evidence) -> Counter[str]:
     events = Counter(event.kind for event in evidence.events)
     return Counter(
         {
-            "(elections)": len(set(evidence.leaderships)) - 1,
-            "(changes of leader)": sum(a != b for (_, a), (_, b) in pairwise(evidence.leaderships)),
-            "(acknowledged records)": events["ack"],
-            "(committed transactions)": events["committed"],
-            "(other transactions)": events["begin"] - events["committed"],
-            "(outbox rows)": len(evidence.outbox_rows),
-            "(reads)": events["read"],
+            "elections": len(set(evidence.leaderships)) - 1,
+            "changes of leader": sum(a != b for (_, a), (_, b) in pairwise(evidence.leaderships)),
+            "acknowledged records": events["ack"],
+            "committed transactions": events["committed"],
+            "other transactions": events["begin"] - events["committed"],
+            "outbox rows": len(evidence.outbox_rows),
+            "reads": events["read"],
         }
     )
 
