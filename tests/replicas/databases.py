@@ -44,7 +44,7 @@ class Server:
         postgres = [f"{self.binaries}/postgres", "-D", self._data, *options]
         command = self.host.command("setpriv", "--reuid", self._user, *postgres)
         self._program = Program(self.host.name, command, self._log)
-        wait_for(f"{self.host.name} to start", self._responds, pause=0.05)
+        wait_for(f"{self.host.name} to start", self._responds, pause=0.1)
 
     def _responds(self) -> bool:
         self._program.check()

@@ -90,7 +90,7 @@ class ReplicaSet:
     def wait_until_healthy(self, seconds: float) -> None:
         """Waits until all members are in sync, agree on a leader that serves, and can use the arbiter."""
         try:
-            wait_for("the replica set to recover", self._is_healthy, seconds, pause=0.05)
+            wait_for("the replica set to recover", self._is_healthy, seconds, pause=0.1)
         except Failed as failure:
             statuses = (f"{member.host.name}: {json.dumps(member.status(1))}" for member in self.members)
             raise Failed("\n".join([str(failure), *statuses])) from None

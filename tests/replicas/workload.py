@@ -53,7 +53,7 @@ class Workload:
             return [name for name in workloads if self._history.progress[name] == before[name]]
 
         try:
-            wait_for("progress", lambda: not stalled(), self._seconds, pause=0.05)
+            wait_for("progress", lambda: not stalled(), self._seconds, pause=0.1)
         except Failed as failure:
             raise Failed(f"{failure} of {', '.join(stalled())}") from None
 
