@@ -109,7 +109,7 @@ fn members_may_use_tls_although_no_client_listener_does() {
         let setting = format!("{key}=ca.pem");
         let member = read(&[tls[0], tls[1], &setting], BROKER).unwrap();
         assert!(member.warnings.is_empty(), "{:?}", member.warnings);
-        read(&["postgres.url=postgresql://db/shop", tls[1], &setting], CONNECTOR).unwrap();
+        read(&["postgres.url=postgresql://me@db/shop", tls[1], &setting], CONNECTOR).unwrap();
         assert!(read(&[tls[0], &setting], BROKER).unwrap_err().to_string().contains("has no effect"));
     }
 }
