@@ -33,7 +33,9 @@ def follower(program, folder, settings, port=None, **listener):
         for offset in (1, 2, 0):
             own = {**shared, "node.id": int(settings["node.id"]) + offset}
             home = folder / f"node-{own['node.id']}"
-            members.append(stack.enter_context(any_broker(program, home, own, port=None if offset else port, **listener)))
+            members.append(
+                stack.enter_context(any_broker(program, home, own, port=None if offset else port, **listener))
+            )
             wait_for("a member to join", lambda: members_in_sync(program, postgres.url) == len(members))
         yield members[-1]
         for member in members:
