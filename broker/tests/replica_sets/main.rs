@@ -30,8 +30,8 @@ mod share;
 #[path = "../over_sockets/support/mod.rs"]
 #[allow(dead_code, unused_imports, reason = "shared with the other tests over sockets, which use the rest")]
 mod support;
-mod terms;
 mod surviving_state;
+mod terms;
 #[path = "../transactions_over_sockets/producer.rs"]
 #[allow(dead_code, reason = "shared with the tests of transactions, which use the rest")]
 mod transactions;
