@@ -24,7 +24,7 @@ t_api_versions() { tool BrokerApiVersionsCommand --bootstrap-server "$boot"; }
 
 t_client_compatibility() {
   tool TopicCommand --bootstrap-server "$boot" --delete --if-exists --topic newtopic # the one name it creates
-  tool ClientCompatibilityTest --bootstrap-server "$boot" --topic "$topic" --num-cluster-nodes 1 \
+  tool ClientCompatibilityTest --bootstrap-server "$boot" --topic "$topic" --num-cluster-nodes "${SUITE_BROKERS:-1}" \
     --offsets-for-times-supported true --cluster-id-supported true --expect-record-too-large-exception false \
     --create-topics-supported true --describe-acls-supported true --describe-configs-supported true \
     --idempotent-producer-supported true

@@ -37,6 +37,7 @@ SUITE = HERE / "suite.sh"
 DIRECTORY = Path(os.environ.get("CARGO_TARGET_DIR", HERE.parents[1] / "target")).resolve() / "suites"
 ON_KAFKA = "--kafka"
 REPLICAS = os.environ.get("REPLICAS", "") not in ("", "0", "no", "false")
+os.environ["SUITE_BROKERS"] = "3" if REPLICAS else "1"
 # What all suites want; many have members whose sessions are shorter than Kafka's least.
 EVERYWHERE = {"num.partitions": "4", "auto.create.topics.enable": "true", "node.id": "0",
               "group.min.session.timeout.ms": "1000", "group.initial.rebalance.delay.ms": "0",
