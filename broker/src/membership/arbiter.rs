@@ -21,6 +21,15 @@ pub trait Arbiter: Send + Sync + 'static {
     ///
     /// An error means that the outcome is unknown: the swap may have happened, or may still happen.
     fn swap(&self, expected_version: Option<i64>, row: ArbiterRow) -> ArbiterFuture<'_, SwapOutcome>;
+
+    /// Replaces the document of the row, if the row equals `stored`. Its version and its `server` stay as they are, also
+    /// on another server. Members and operators leave notices in the document, to prove that they use the same database.
+    ///
+    /// The default is a swap that keeps the version. It conflicts after a failover, until the row has been repaired, so
+    /// members then cannot announce new addresses.
+    fn amend(&self, stored: ArbiterRow, document: String) -> ArbiterFuture<'_, SwapOutcome> {
+        self.swap(Some(stored.version), ArbiterRow { document, ..stored })
+    }
 }
 
 /// A database server and its history.
@@ -35,7 +44,7 @@ pub struct ArbiterServer {
 /// A replica set's row as the arbiter stores it.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct ArbiterRow {
-    /// Every swap raises it, not always by one. It is never negative.
+    /// Every change of the set raises it, not always by one. It is never negative.
     pub version: i64,
     /// The server on which the row was written.
     pub server: ArbiterServer,

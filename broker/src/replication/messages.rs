@@ -44,11 +44,13 @@ pub(crate) enum RequestKind {
     Command = 2,
     /// A client's request that only the leader can serve.
     Forward = 3,
+    /// A member's request for batches that are damaged in its own copy.
+    Heal = 4,
 }
 
 impl RequestKind {
     pub(super) fn of(code: u8) -> Option<Self> {
-        [Self::Status, Self::Command, Self::Forward].into_iter().find(|kind| *kind as u8 == code)
+        [Self::Status, Self::Command, Self::Forward, Self::Heal].into_iter().find(|kind| *kind as u8 == code)
     }
 }
 

@@ -10,6 +10,7 @@ pub(crate) mod admin;
 mod driver;
 mod exchanges;
 pub(crate) mod handle;
+mod healing;
 mod report;
 mod saved;
 mod service;

@@ -17,6 +17,7 @@ mod grants;
 #[path = "../groups_over_sockets/member.rs"]
 #[allow(dead_code, reason = "shared with the tests of groups, which use the rest")]
 mod groups;
+mod healing;
 mod interruptions;
 #[path = "../over_sockets/crash/machine.rs"]
 #[allow(dead_code, reason = "shared with the crash tests, which use the rest")]

@@ -41,6 +41,7 @@ impl PeerService for Shared {
                 RequestKind::Status => self.exchange_status(caller?, &request).await,
                 RequestKind::Command => self.administer(&request).await,
                 RequestKind::Forward => Some(self.run_forwarded(caller?, request).await.unwrap_or_default()),
+                RequestKind::Heal => self.serve_intact_batches(caller?, request).await,
             }
         })
     }

@@ -99,6 +99,7 @@ impl Term {
         let fetch_service = leading.as_ref().map(|leading| Arc::clone(&leading.service));
         *shared.links.lock() = Links { tasks: Some(serving.tasks.clone()), fetch_service, leader: None };
         serving.accept_clients(listeners);
+        super::healing::start(shared, &serving);
         let fence = Fence { shared: Arc::clone(shared), state, hub, cluster };
         Self { fence, serving, leading, following: None, faults: Arc::default() }
     }

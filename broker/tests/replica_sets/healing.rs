@@ -1,0 +1,1 @@
+//! Damaged batches, which members copy from each other.
