@@ -3,13 +3,16 @@
 use pillion_broker::{
     Arbiter, ArbiterError, ArbiterFuture, ArbiterReading, ArbiterRow, ArbiterServer, BrokerConfig, SwapOutcome,
 };
-use pillion_cdc::{PostgresUrl, ReplicaSetRow, ReplicaSetTable, ServerHistory};
+use pillion_cdc::{PostgresUrl, ReplicaSetRow, ReplicaSetTable, ReplicaSetTableError, ServerHistory};
+
+/// The version of a new set's row. Any other row that is inserted replaces one that the database has lost.
+const FIRST_VERSION: i64 = 1;
 
 /// The row of the set that `cluster.name` names, in the database of `cluster.postgres`.
 pub(crate) struct PostgresArbiter(ReplicaSetTable);
 
 impl PostgresArbiter {
-    /// For a command, which only reads the members' addresses and their secret.
+    /// For a command, which does not act on the row, and so need not wait for synchronous standbys to read it.
     pub(crate) fn of_operator(url: PostgresUrl, config: &BrokerConfig) -> Self {
         Self(ReplicaSetTable::new(url, config.cluster_name()))
     }
@@ -19,6 +22,11 @@ impl PostgresArbiter {
         // With this setting no repair follows a failover, so a member must not act on a row that one could undo.
         let is_lossless = config.settings().contains(&("cluster.postgres.lossless", true.to_string()));
         Self(if is_lossless { table.awaiting_standbys() } else { table })
+    }
+
+    /// Creates the table if it is missing. Members that have lost it wait for a restore instead.
+    pub(crate) async fn create_table(&self) -> anyhow::Result<()> {
+        Ok(self.0.create_table().await?)
     }
 }
 
@@ -37,14 +45,29 @@ impl Arbiter for PostgresArbiter {
     }
 
     fn swap(&self, expected_version: Option<i64>, row: ArbiterRow) -> ArbiterFuture<'_, SwapOutcome> {
-        let ArbiterRow { version, server: ArbiterServer { system_id, timeline }, document } = row;
-        let row = ReplicaSetRow { version, server: ServerHistory { system_id, timeline }, document };
+        let row = table_row(row);
         Box::pin(async move {
-            match self.0.swap(expected_version, &row).await {
-                Ok(true) => Ok(SwapOutcome::Written),
-                Ok(false) => Ok(SwapOutcome::Conflict),
-                Err(error) => Err(ArbiterError::new(error.to_string())),
-            }
+            outcome(match expected_version {
+                None if row.version != FIRST_VERSION => self.0.reinsert(&row).await,
+                _ => self.0.swap(expected_version, &row).await,
+            })
         })
+    }
+
+    fn amend(&self, stored: ArbiterRow, document: String) -> ArbiterFuture<'_, SwapOutcome> {
+        Box::pin(async move { outcome(self.0.amend(&table_row(stored), document).await) })
+    }
+}
+
+fn table_row(row: ArbiterRow) -> ReplicaSetRow {
+    let ArbiterRow { version, server: ArbiterServer { system_id, timeline }, document } = row;
+    ReplicaSetRow { version, server: ServerHistory { system_id, timeline }, document }
+}
+
+fn outcome(is_written: Result<bool, ReplicaSetTableError>) -> Result<SwapOutcome, ArbiterError> {
+    match is_written {
+        Ok(true) => Ok(SwapOutcome::Written),
+        Ok(false) => Ok(SwapOutcome::Conflict),
+        Err(error) => Err(ArbiterError::new(error.to_string())),
     }
 }

@@ -3,11 +3,14 @@
 //! Each call is a single round trip. A member that freezes therefore holds no lock that could block an election, and a
 //! connection pooler may stand in between.
 
+use std::time::{Duration, Instant};
+
 use pillion_trace_context::causes;
 use thiserror::Error;
 use tokio::sync::Mutex;
 use tokio_postgres::SimpleQueryRow;
 use tokio_postgres::error::SqlState;
+use tokio_postgres::types::ToSql;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::control::{Control, ControlError, ask};
@@ -20,6 +23,7 @@ pub(crate) const REPLICA_SET_TABLE: &str = "pillion_replica_sets";
 /// Members may run this concurrently. Default privileges are revoked, because the document contains a secret.
 const CREATE: &str = "DO $$ DECLARE reader text; BEGIN
     IF to_regclass('public.pillion_replica_sets') IS NOT NULL THEN RETURN; END IF;
+    SET LOCAL lock_timeout = '2s';
     CREATE TABLE public.pillion_replica_sets (name text PRIMARY KEY, version int8 NOT NULL, system_id int8 NOT NULL,
         timeline int8 NOT NULL, document text NOT NULL);
     FOR reader IN SELECT DISTINCT CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END
@@ -28,12 +32,14 @@ const CREATE: &str = "DO $$ DECLARE reader text; BEGIN
     EXCEPTION WHEN duplicate_table OR duplicate_object OR unique_violation THEN NULL;
     END $$";
 
-/// [`ServerHistory`], with a NULL timeline if the server accepts no writes. A WAL file's name begins with the timeline; the
-/// control file has a new one only after the next checkpoint.
+/// [`ServerHistory`], with a NULL timeline if the server accepts no writes. The WAL functions are avoided, because
+/// Aurora refuses them without `wal_level=logical`. A promotion records the new timeline as the end of recovery, and the
+/// next checkpoint moves it from there into its own record, so they must be read in this order.
 const SERVER: &str = "(SELECT
     system_identifier # (SELECT oid::int8 FROM pg_database WHERE datname = current_database()) AS system_id,
     CASE WHEN NOT pg_is_in_recovery() AND current_setting('transaction_read_only') = 'off'
-        THEN ('x' || left(pg_walfile_name(pg_current_wal_lsn()), 8))::bit(32)::int8 END AS timeline
+        THEN greatest((pg_control_recovery()).min_recovery_end_timeline, (pg_control_checkpoint()).timeline_id)::int8
+    END AS timeline
     FROM pg_control_system()) server";
 
 /// A server does not notice that the client of a waiting statement has left, so such statements would pile up.
@@ -44,7 +50,17 @@ const SYNCHRONOUS: &str =
     "set_config('synchronous_commit', 'on', true) || set_config('client_min_messages', 'warning', true)";
 
 const PRIVILEGES: &str = "The role in --cluster needs CREATE on the schema public until pillion_replica_sets exists; \
-    SELECT, INSERT and UPDATE on that table; and EXECUTE on pg_control_system()";
+    SELECT, INSERT and UPDATE on that table; and EXECUTE on pg_control_system(), pg_control_checkpoint() and \
+    pg_control_recovery()";
+
+/// Whether the table exists, whether it has a unique index, and the number of the application's tables beside it.
+const SCHEMA: &str = "SELECT id IS NOT NULL, EXISTS (SELECT FROM pg_index WHERE indrelid = id AND indisunique),
+    (SELECT count(*) FROM pg_class WHERE relnamespace = to_regnamespace('public') AND relkind IN ('r', 'p')
+        AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = pg_class.tableoid AND objid = pg_class.oid AND deptype = 'e'))
+    FROM to_regclass('public.pillion_replica_sets') id";
+
+/// The time for which no table must have been created or dropped, before a lost table is created again.
+const RESTORE_DELAY: Duration = Duration::from_secs(15);
 
 /// A PostgreSQL database and its history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,6 +101,8 @@ struct Connection {
     idle: Option<Control>,
     /// The last row that the synchronous standbys are known to have.
     replicated: Option<ReplicaSetRow>,
+    /// While a lost row waits for a restore: the number of other tables, and the time at which it last changed.
+    restore: Option<(u64, Instant)>,
     /// An attempt outlives the call that began it. Otherwise a first host that does not respond would use up every
     /// call's deadline, and the next host would never be tried.
     attempt: Option<AbortOnDropHandle<Result<Control, ControlError>>>,
@@ -151,6 +169,12 @@ impl ReplicaSetTable {
             stored().ok_or_else(|| ReplicaSetTableError(reason.to_owned()))
         });
         let stored = stored.transpose()?;
+        if stored.is_some() {
+            self.connection.lock().await.restore = None;
+        }
+        // Otherwise the caller's state would alternate between a missing row and the reason that it cannot be inserted.
+        let is_waiting = self.connection.lock().await.restore.is_some();
+        let control = if is_waiting { self.check_no_restore(control).await? } else { control };
         if self.awaits_standbys && stored.is_some() && self.connection.lock().await.replicated != stored {
             // Locking the row writes WAL, so this commit waits for the standbys to have everything before it.
             let barrier = format!(
@@ -187,19 +211,101 @@ impl ReplicaSetTable {
                  SELECT $1, {version}, server.*, $2 {condition} ON CONFLICT (name) DO NOTHING"
             ),
         };
-        let swapped = async {
-            if expected_version.is_none() {
-                control.client().batch_execute(CREATE).await?;
-            }
-            // As a parameter, the document appears neither in pg_stat_activity nor beside an error in the server's log.
-            Ok(control.client().execute(&statement, &[&self.name, document]).await?)
-        };
-        let swapped = swapped.await;
-        // With a stricter default isolation level, this is how the loser of a race is told.
-        let is_written = !has_state(&swapped, &SqlState::T_R_SERIALIZATION_FAILURE)
-            && swapped.map_err(|error| self.explain(&error))? == 1;
+        if expected_version.is_none() {
+            self.create(&control).await?;
+        }
+        self.write(control, &statement, &[&self.name, document], row).await
+    }
+
+    /// Inserts a row that the database has lost, like [`swap`](Self::swap), unless that could break a restore.
+    ///
+    /// # Errors
+    /// As `swap`, and while a restore may be about to create or fill the table. [`read`](Self::read) then fails likewise.
+    #[doc(hidden)]
+    pub async fn reinsert(&self, row: &ReplicaSetRow) -> Result<bool, ReplicaSetTableError> {
+        let control = self.check_no_restore(self.take_connection().await?).await?;
+        self.release(control, None).await?;
+        let is_written = self.swap(None, row).await?;
+        self.connection.lock().await.restore = None;
+        Ok(is_written)
+    }
+
+    /// Replaces only the document, with a synchronous commit, if the row equals `stored`. The server may be another one
+    /// than `stored.server`. Returns whether it was written.
+    ///
+    /// # Errors
+    /// As [`swap`](Self::swap).
+    #[doc(hidden)]
+    pub async fn amend(&self, stored: &ReplicaSetRow, document: String) -> Result<bool, ReplicaSetTableError> {
+        let ReplicaSetRow { version, server: ServerHistory { system_id, timeline }, .. } = stored;
+        let statement = format!(
+            "UPDATE public.{REPLICA_SET_TABLE} SET document = $2 WHERE name = $1 AND version = {version}
+             AND system_id = {system_id} AND timeline = {timeline} AND document = $3
+             AND {LOCK_TIMEOUT} || {SYNCHRONOUS} IS NOT NULL"
+        );
+        let (control, row) = (self.take_connection().await?, ReplicaSetRow { document, ..*stored });
+        self.write(control, &statement, &[&self.name, &row.document, &stored.document], &row).await
+    }
+
+    /// Creates the table if it is missing.
+    ///
+    /// # Errors
+    /// When the server cannot be reached, or refuses.
+    #[doc(hidden)]
+    pub async fn create_table(&self) -> Result<(), ReplicaSetTableError> {
+        let control = self.take_connection().await?;
+        self.create(&control).await?;
+        self.release(control, None).await
+    }
+
+    async fn create(&self, control: &Control) -> Result<(), ReplicaSetTableError> {
+        control.client().batch_execute(CREATE).await.map_err(|error| self.explain(&error.into()))
+    }
+
+    /// Runs a statement that writes `row` or nothing. A document must be a parameter, so that it appears neither in
+    /// `pg_stat_activity` nor beside an error in the server's log.
+    async fn write(
+        &self,
+        control: Control,
+        statement: &str,
+        parameters: &[&(dyn ToSql + Sync)],
+        row: &ReplicaSetRow,
+    ) -> Result<bool, ReplicaSetTableError> {
+        let count = control.client().execute(statement, parameters).await.map_err(ControlError::from);
+        // With a stricter default isolation level, the loser of a race gets this error.
+        let is_written = !has_state(&count, &SqlState::T_R_SERIALIZATION_FAILURE)
+            && count.map_err(|error| self.explain(&error))? == 1;
         self.release(control, is_written.then_some(row)).await?;
         Ok(is_written)
+    }
+
+    /// Returns the connection if a lost row may be inserted. A restore fails if the table exists before it creates it,
+    /// or has a row before it adds the primary key. A restore in one transaction shows no table until it has ended.
+    async fn check_no_restore(&self, control: Control) -> Result<Control, ReplicaSetTableError> {
+        let rows = ask(control.client(), SCHEMA).await.map_err(|error| self.explain(&error))?;
+        let column = |index| rows.first().and_then(|row| row.get(index));
+        let others = column(2).and_then(|count| count.parse().ok()).unwrap_or(0);
+        let mut connection = self.connection.lock().await;
+        let unchanged = connection.restore.filter(|(count, _)| *count == others);
+        let (_, changed_at) = *connection.restore.insert(unchanged.unwrap_or((others, Instant::now())));
+        let reason = match (column(0), column(1)) {
+            (_, Some("t")) => return Ok(control),
+            (Some("t"), _) => {
+                "pillion_replica_sets has no primary key, so the members wait for a restore to finish. If none \
+                is running, drop the table and run `pillion cluster repair`"
+                    .to_owned()
+            }
+            _ if others == 0 => "the schema public has no tables, so the members wait for a restore to create \
+                pillion_replica_sets. If none is planned, run `pillion cluster repair`"
+                .to_owned(),
+            _ if changed_at.elapsed() < RESTORE_DELAY => format!(
+                "pillion_replica_sets is missing, so the members wait for a restore to create it, until no table has been \
+                 created or dropped for {RESTORE_DELAY:?}. To create it now, run `pillion cluster repair`"
+            ),
+            _ => return Ok(control),
+        };
+        connection.idle = Some(control);
+        Err(ReplicaSetTableError(reason))
     }
 
     /// Keeps the connection of a call that has written or read `row`, unless its commit skipped the standbys.
