@@ -96,6 +96,10 @@ public class Clients {
                 copyUntilAbandoning(consumer, producer);
             } catch (KafkaException | IllegalStateException error) {
                 log("error", error, error.getCause());
+                if (isCorrupt(error)) {
+                    consumer.close();
+                    consumer = consumer(Map.of("max.poll.records", 200));
+                }
                 Thread.sleep(backoffMs);
             } finally {
                 producer.close(Duration.ZERO);
@@ -151,7 +155,12 @@ public class Clients {
         partitions.forEach(one -> consumer.seek(one, offsets.get(one) == null ? 0 : offsets.get(one).offset()));
     }
 
-    void read(String protocol) {
+    /** The consumer keeps a corrupt batch, and would throw this again after the leader has healed. */
+    static boolean isCorrupt(Exception error) {
+        return String.valueOf(error.getMessage()).contains("seek past the record");
+    }
+
+    KafkaConsumer<String, String> subscribe(String protocol) {
         var consumer = consumer(protocol.equals("classic")
             ? Map.of("session.timeout.ms", 6000, "heartbeat.interval.ms", 500) : Map.of("group.protocol", protocol));
         consumer.subscribe(TOPICS, new ConsumerRebalanceListener() {
@@ -161,6 +170,11 @@ public class Clients {
 
             public void onPartitionsRevoked(Collection<TopicPartition> partitions) {}
         });
+        return consumer;
+    }
+
+    void read(String protocol) {
+        var consumer = subscribe(protocol);
         var ends = new HashMap<TopicPartition, Long>();
         var uncommitted = new HashMap<TopicPartition, OffsetAndMetadata>();
         while (true) {
@@ -181,6 +195,10 @@ public class Clients {
                 }
             } catch (KafkaException error) {
                 log("error", error);
+                if (isCorrupt(error)) {
+                    consumer.close();
+                    consumer = subscribe(protocol);
+                }
             }
         }
     }

@@ -4,6 +4,8 @@ They append to FOLDER/history, as history.py describes:
 - An idempotent producer writes to `source` until FOLDER/drain exists.
 - A copier copies `source` to `copies` in transactions that carry its offsets. It aborts some, and abandons some.
 - A reader for each group protocol reads both topics and the outbox's, and commits its offsets.
+
+A damaged leader may serve a corrupt batch until it has healed. Its consumer then resumes at the committed offsets.
 """
 
 import sys
@@ -38,6 +40,7 @@ CONSUMER = {
     "isolation.level": "read_committed",
     "enable.auto.commit": False,
     "auto.offset.reset": "earliest",
+    "check.crcs": True,
     "fetch.min.bytes": 10_000,
     "fetch.wait.max.ms": 100,
     "fetch.error.backoff.ms": BACKOFF_MS,
@@ -72,6 +75,12 @@ def fetch_offsets(consumer: Consumer, partitions: list[TopicPartition], log: Log
     return offsets
 
 
+def is_corrupt(message: Message) -> bool:
+    """librdkafka reports a corrupt batch, and then skips it."""
+    codes = (KafkaError._BAD_MSG, KafkaError._NOT_IMPLEMENTED, KafkaError._BAD_COMPRESSION)
+    return bool(message.error()) and message.error().code() in codes
+
+
 def retry(call: Callable[..., None], *arguments: Any) -> None:
     while True:
         try:
@@ -103,7 +112,10 @@ def copy(name: str, log: Log) -> None:
         retry(producer.init_transactions)
         rewind()
         while True:
-            if not (messages := [message for message in consumer.consume(200, 0.1) if not message.error()]):
+            messages = consumer.consume(200, 0.1)
+            for message in filter(is_corrupt, messages):
+                raise KafkaException(message.error())
+            if not (messages := [message for message in messages if not message.error()]):
                 continue
             transaction = next(transactions)
             log("begin", transaction, len(messages))
@@ -143,9 +155,13 @@ def read(protocol: str, name: str, log: Log) -> None:
         for one in partitions:
             log("assigned", one.topic, one.partition)
 
+    def subscribe() -> Consumer:
+        consumer = Consumer({**CONSUMER, **session, "client.id": name, "group.id": name, "group.protocol": protocol})
+        consumer.subscribe(TOPICS, on_assign=on_assign)
+        return consumer
+
     session = {"session.timeout.ms": 6000, "heartbeat.interval.ms": 500} if protocol == "classic" else {}
-    consumer = Consumer({**CONSUMER, **session, "client.id": name, "group.id": name, "group.protocol": protocol})
-    consumer.subscribe(TOPICS, on_assign=on_assign)
+    consumer = subscribe()
     # The reader never commits a lower offset than before, so the group's offsets must never decrease.
     ends: dict[tuple[str, int], int] = {}
     uncommitted: set[tuple[str, int]] = set()
@@ -156,6 +172,9 @@ def read(protocol: str, name: str, log: Log) -> None:
                 continue
             if error := message.error():
                 log("failed" if error.fatal() else "error", error)
+                if is_corrupt(message):
+                    consumer.close()
+                    consumer = subscribe()
                 continue
             partition = message.topic(), message.partition()
             log("read", *partition, message.offset(), message.key().decode())

@@ -1,5 +1,5 @@
 """Hosts in network namespaces. The harness's own private namespace is the router between them, and drops their packets
-on request. The harness and the clients run on the router, so they reach every host, also a deposed leader."""
+on request. The harness runs on the router, so it reaches every host."""
 
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager

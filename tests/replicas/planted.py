@@ -73,7 +73,8 @@ def back_up(replicas: ReplicaSet) -> None:
         member.kill()
     for member in replicas.members:
         run(["cp", "--archive", member.data, member.data.with_suffix(".backup")])
-    replicas.outbox.query("""INSERT INTO outbox VALUES (DEFAULT, 'order', 'late', 'Happened', '{"number": 1}')""")
+    late = """INSERT INTO outbox VALUES (DEFAULT, 'order', 'late', 'Happened', '{"number": 1}')"""
+    replicas.database.primary.query(late)
     for member in replicas.members:
         member.start()
 
@@ -104,7 +105,7 @@ def prove(replicas: ReplicaSet, real: Evidence, collect: Callable[[], Evidence],
     first.wait_for_exit()
     for member in others:
         member.kill()
-    replicas.arbiter.primary.query("DELETE FROM pillion_replica_sets")
+    replicas.database.primary.query("DELETE FROM pillion_replica_sets")
     for member in replicas.members:
         shutil.rmtree(member.data)
         member.data.with_suffix(".backup").rename(member.data)

@@ -4,12 +4,11 @@ import http.client
 import json
 import shutil
 import signal
-import subprocess
 from pathlib import Path
 from typing import Any
 
-from databases import Arbiter, Outbox
-from harness import Failed, Program, tail, wait_for
+from databases import Database
+from harness import Failed, Program, run, tail, wait_for
 from network import Host, Network
 
 SETTINGS = {
@@ -35,6 +34,7 @@ class Member:
         self.command += [f"--listen={host.address}:9092", f"--set=cluster.listener={host.address}:9093"]
         # The exits that the harness did not cause, and those that failed.
         self.crashes: list[str] = []
+        self.older_copy = self.data.with_suffix(".older")
         self.start()
 
     def start(self) -> None:
@@ -60,20 +60,48 @@ class Member:
         if self._program.process.returncode not in expected_codes:
             self._record_crash()
 
+    def terminate(self) -> None:
+        self.signal(signal.SIGTERM)
+        self.wait_for_exit(0)
+
     def wipe(self) -> None:
         """Empties the disk. The last contents stay beside it, for diagnosis."""
         wiped = self.data.with_suffix(".wiped")
         shutil.rmtree(wiped, ignore_errors=True)
         self.data.rename(wiped)
 
+    def take_copy(self) -> None:
+        """Copies the directory of the running member as a volume snapshot does: all files at one instant."""
+        self.signal(signal.SIGSTOP)
+        threads = Path(f"/proc/{self._program.process.pid}/task")
+
+        def has_stopped() -> bool:
+            return all(path.read_text().rpartition(")")[2].split()[0] in "TZ" for path in threads.glob("*/stat"))
+
+        wait_for(f"{self.host.name} to stop", has_stopped, pause=0.005)
+        run(["cp", "--archive", self.data, self.older_copy])
+        self.signal(signal.SIGCONT)
+
+    def restore_copy(self) -> None:
+        self.wipe()
+        self.older_copy.rename(self.data)
+
     def status(self, seconds: float = 5) -> dict[str, Any]:
         """The replica set as this member sees it; empty if the member does not respond."""
+        body = self._get("/api/replica-set", seconds)
+        return (body and json.loads(body).get("replicaSet")) or {}
+
+    def is_ready(self) -> bool:
+        return self._get("/readyz?part=broker", 1) is not None
+
+    def _get(self, path: str, seconds: float) -> bytes | None:
         connection = http.client.HTTPConnection(self.host.address, 9180, timeout=seconds)
         try:
-            connection.request("GET", "/api/replica-set")
-            return json.load(connection.getresponse()).get("replicaSet") or {}
-        except (OSError, ValueError, http.client.HTTPException):
-            return {}
+            connection.request("GET", path)
+            response = connection.getresponse()
+            return response.read() if response.status == 200 else None
+        except (OSError, http.client.HTTPException):
+            return None
         finally:
             connection.close()
 
@@ -81,8 +109,8 @@ class Member:
 class ReplicaSet:
     def __init__(self, pillion: str, folder: Path, settings: list[str]) -> None:
         self.pillion, self.folder, self.network = pillion, folder, Network()
-        self.arbiter, self.outbox = Arbiter(self.network, folder), Outbox(self.network, folder)
-        command = [pillion, "run", f"--cluster={self.arbiter.url}", f"--postgres={self.outbox.url}", "--auto-init"]
+        self.database, self.clients = Database(self.network, folder), self.network.add("clients")
+        command = [pillion, "run", f"--cluster={self.database.url}", f"--postgres={self.database.url}", "--auto-init"]
         command += [f"--set={setting}" for setting in (*(f"{k}={v}" for k, v in SETTINGS.items()), *settings)]
         self.members = [Member(node, self.network.add(f"node{node}"), folder, command) for node in (1, 2, 3)]
         self.bootstrap = ",".join(f"{member.host.address}:9092" for member in self.members)
@@ -106,12 +134,13 @@ class ReplicaSet:
             if status["leader"] is None or in_sync < 3 or status["minInSyncReplicas"] < 2:
                 return False
             views.add((status["epoch"], status["leader"]))
-        return len(views) == 1 and self.arbiter.is_repaired()
+        return len(views) == 1 and self.database.is_repaired()
 
-    def switch_over(self) -> subprocess.Popen[bytes]:
-        with open(self.folder / "switchover.log", "ab") as log:
-            command = [self.pillion, "cluster", "switchover", f"--cluster={self.arbiter.url}"]
-            return subprocess.Popen(command, stdout=log, stderr=log)
+    def leader(self) -> Member | None:
+        """Of the members that respond and claim to lead, the one with the highest epoch."""
+        statuses = {member: member.status(0.2) for member in self.members}
+        leaders = [member for member, status in statuses.items() if status.get("role") in ("leader", "elected")]
+        return max(leaders, key=lambda member: statuses[member]["epoch"], default=None)
 
     def leaderships(self) -> list[tuple[int, int]]:
         """The epoch and node id of every leader that has served, according to the members' logs."""

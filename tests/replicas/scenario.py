@@ -6,10 +6,11 @@ from itertools import pairwise
 from pathlib import Path
 
 import planted
+import switchovers
 from checker import Evidence, check
 from comparison import compare
 from faults import KINDS, Nemesis
-from harness import Failed
+from harness import Failed, wait_for
 from history import History
 from replica_set import ReplicaSet
 from workload import Workload
@@ -19,19 +20,20 @@ class Scenario:
     def __init__(self, options: Namespace, folder: Path) -> None:
         self._options, self._history = options, History(folder / "history")
         timeouts = [f"{key}={options.session_ms}" for key in ("cluster.session.timeout.ms", "replica.lag.time.max.ms")]
-        self._set = ReplicaSet(options.pillion, folder, timeouts + options.set)
+        self._set = ReplicaSet(options.before or options.pillion, folder, timeouts + options.set)
         self._workload = Workload(self._set, self._history, options.deadline)
-        self._nemesis = Nemesis(self._set, self._history, options.session_ms / 1000)
+        self._nemesis = Nemesis(self._set, self._workload, self._history, options)
 
     def run(self) -> Counter[str]:
         """Returns the run's counts, or raises `Failed` with its anomalies."""
         options, anomalies = self._options, []
         self._set.wait_until_healthy(options.deadline)
-        self._set.arbiter.standby.follow(self._set.arbiter.primary)
         self._workload.start(options.client_timeout_ms, options.client_backoff_ms)
         try:
             self._recover()
-            self._nemesis.run(options.seed, options.kinds, options.faults, self._recover)
+            if options.before:
+                self._upgrade(leader_first=options.seed % 2 == 1)
+            self._nemesis.run(self._recover)
             if options.prove:
                 planted.back_up(self._set)
                 self._recover()
@@ -55,6 +57,27 @@ class Scenario:
             self._history.note("planting anomalies")
             counts["planted anomalies reported"] = planted.prove(self._set, evidence, self._collect, options.deadline)
         return counts
+
+    def _upgrade(self, leader_first: bool) -> None:
+        """Replaces the program of one member after the other, and waits for its readiness as an operator would."""
+        options, replicas = self._options, self._set
+        old = list(replicas.members)
+        while old:
+            leader = replicas.leader()
+            member = max(old, key=lambda member: (member is leader) == leader_first)
+            old.remove(member)
+            self._history.note("upgrade", member.host.name, "leader" if member is leader else "follower")
+            member.terminate()
+            member.command[0] = options.pillion
+            member.start()
+            wait_for(f"{member.host.name} to be ready after its upgrade", member.is_ready, options.deadline)
+            self._recover()
+            if leader_first and len(old) == 2:
+                # Otherwise no new leader might ever have two old followers.
+                switchovers.start(replicas, options.seed, lambda: ["upgrade"], f"--to={member.node_id}").join()
+                self._recover()
+        replicas.pillion = options.pillion
+        self._nemesis.counts[f"upgrades with the leader {'first' if leader_first else 'last'}"] += 1
 
     def _recover(self) -> None:
         self._set.wait_until_healthy(self._options.deadline)

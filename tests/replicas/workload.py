@@ -2,6 +2,7 @@
 
 import json
 import subprocess
+from itertools import islice
 from pathlib import Path
 
 from checker import COPIERS, OUTBOX_TOPICS, PRODUCERS, READERS, WORKLOADS, Record, Topics
@@ -29,16 +30,17 @@ class Workload:
         for topic in TOPICS:
             self._pillion("topic", "create", topic, "--partitions=3", "--if-not-exists")
         slot = "SELECT 1 FROM pg_replication_slots WHERE confirmed_flush_lsn IS NOT NULL AND NOT temporary"
-        wait_for("the connector's slot", lambda: self._set.outbox.query(slot), self._seconds)
+        wait_for("the connector's slot", lambda: self._set.database.primary.query(slot), self._seconds)
         arguments = [self._set.bootstrap, self._set.folder, str(timeout_ms), str(backoff_ms)]
         java = {"KAFKA_HEAP_OPTS": "-Xmx256M -XX:TieredStopAtLevel=1 -XX:-UsePerfData", "KAFKA_CLASSPATH": java_jars()}
         self._start("java", [KAFKA, HERE / "Clients.java", *arguments], java)
         # The JVM starts sooner on a machine without the other load.
         self.wait_for_progress(["java-producer"])
         self._start("librdkafka", [python_with_librdkafka(), "-B", HERE / "clients.py", *arguments], {})
-        self._set.outbox.start_writing()
+        self._set.database.start_writing()
 
     def _start(self, name: str, command: list[str | Path], environment: dict[str, str]) -> None:
+        command = self._set.clients.command(*command)
         self._programs.append(Program(name, command, self._set.folder / f"{name}.log", environment))
 
     def wait_for_progress(self, workloads: list[str] = WORKLOADS) -> None:
@@ -57,10 +59,21 @@ class Workload:
         except Failed as failure:
             raise Failed(f"{failure} of {', '.join(stalled())}") from None
 
+    def wait_for_current_writer(self) -> None:
+        """Waits until a client has read an event that was written after the database's last restart or failover."""
+        prefix = f"{self._set.database.writer_name}-"
+
+        def is_read() -> bool:
+            self._history.refresh()
+            reads = (event for event in reversed(self._history.events) if event.progress == "outbox")
+            return any(event.key.startswith(prefix) for event in islice(reads, 100))
+
+        wait_for("the outbox to resume", is_read, self._seconds, pause=0.1)
+
     def drain(self) -> None:
         """Stops writing, and waits until everything has been published, copied and read."""
         (self._set.folder / "drain").touch()
-        self._set.outbox.stop_writing()
+        self._set.database.stop_writing()
         try:
             wait_for("the clients to finish", lambda: not self._unfinished(), self._seconds, pause=0.5)
         except Failed as failure:
@@ -93,11 +106,11 @@ class Workload:
     def stop(self) -> None:
         for program in self._programs:
             program.kill()
-        self._set.outbox.stop_writing()
+        self._set.database.stop_writing()
         self._history.refresh()
 
     def outbox_rows(self) -> list[str]:
-        return self._set.outbox.query("SELECT id FROM outbox")
+        return self._set.database.primary.query("SELECT id FROM outbox")
 
     def read_topics(self) -> Topics:
         topics: Topics = {}
