@@ -35,11 +35,14 @@ accepts two-members --set replicas=2,cluster.secret=arbiter
 accepts every-value --values tests/kubernetes/values.yaml
 # Helm reads the numbers of a values file as floats, and would print this one as 1.073741824e+09.
 grep -q '"log.retention.bytes" = 1073741824$' "$directory/every-value.yaml"
+grep -q 'topology.kubernetes.io/zone' "$directory/two-members.yaml"
+grep -q 'kind: NetworkPolicy' "$directory/two-members.yaml"
 
 refuses replicas replicas=4,cluster.secret=arbiter
 refuses replicaCount replicaCount=3
 refuses 'Set cluster.secret' replicas=3
 refuses order-db connectors.order-db.secret=order
+refuses zoneSpread zoneSpread=always
 refuses secret connectors.order.key=url
 refuses 'escape its dots' settings.num.partitions=6
 refuses 'Put the URL in a Secret' 'settings.connector\.order\.postgres\.url=postgresql://db/order'

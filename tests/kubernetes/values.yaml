@@ -24,6 +24,13 @@ storage: { size: 20Gi, className: encrypted }
 resources:
   limits: { memory: 256Mi }
 antiAffinity: preferred
+zoneSpread: required
+updateStrategy: OnDelete
+admissionPolicy: false # needs Kubernetes 1.30; updates.py tests it
+networkPolicy:
+  enabled: true
+  operators: [{ podSelector: { matchLabels: { app: toolbox } } }]
+  clients: [{ namespaceSelector: { matchLabels: { team: shop } } }]
 nodeSelector: { kubernetes.io/os: linux }
 tolerations: [{ key: dedicated, operator: Exists }]
 podAnnotations: { team: platform }

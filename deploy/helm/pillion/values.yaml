@@ -41,8 +41,23 @@ resources:
 
 # `required` puts each member on its own Kubernetes node. `preferred` lets them share one, as in a test cluster.
 antiAffinity: required
+# `preferred` spreads the members over zones where it can. `required` leaves a pod pending rather than spread them
+# unevenly, and needs the label topology.kubernetes.io/zone on the Kubernetes nodes.
+zoneSpread: preferred
 nodeSelector: {}
 tolerations: []
+
+# `RollingUpdate` restarts the pods one at a time. With `OnDelete`, a pod is updated only when you delete it.
+updateStrategy: RollingUpdate
+# Makes the API server hold a rolling update whenever another member is not ready. It needs Kubernetes 1.30, and
+# permission to create a ValidatingAdmissionPolicy and its binding, which belong to no namespace.
+admissionPolicy: false
+
+# A replica set's NetworkPolicy. The lists hold NetworkPolicy peers, such as { podSelector: { matchLabels: { app: a } } }.
+networkPolicy:
+  enabled: true
+  operators: [] # may reach the peer port, besides the members
+  clients: [] # may reach the other ports, including the metrics; everyone by default
 
 podAnnotations:
   prometheus.io/scrape: "true"

@@ -38,3 +38,21 @@
 {{- if and $isMember $isReady (not .Values.cluster.secret) }}
 {{- fail (printf "%s-0 is a member of a replica set, and its data directory cannot be opened otherwise. Keep cluster.secret." $name) }}
 {{- end }}
+
+{{- /* The controller restarts the pods from the highest ordinal down, and does not wait for lower ones. */}}
+{{- if ne (toString .Values.updateStrategy) "OnDelete" }}
+{{- $down := "" }}
+{{- range $ordinal := until 3 }}
+{{- $pod := printf "%s-%d" $name $ordinal }}
+{{- $serves := false }}
+{{- $found := lookup "v1" "Pod" $.Release.Namespace $pod }}
+{{- range dig "status" "conditions" list $found }}
+{{- $serves = or $serves (and (eq .type "Ready") (eq .status "True") (not $found.metadata.deletionTimestamp)) }}
+{{- end }}
+{{- if not $serves }}
+{{- $down = $pod }}
+{{- else if $down }}
+{{- fail (printf "%s is not ready, and Kubernetes would restart %s first, which stops the replica set. Wait until it is ready. If this upgrade is its fix, add --set updateStrategy=OnDelete, delete that pod, and then upgrade with updateStrategy=RollingUpdate." $down $pod) }}
+{{- end }}
+{{- end }}
+{{- end }}

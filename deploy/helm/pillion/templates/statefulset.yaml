@@ -10,6 +10,12 @@ spec:
   replicas: {{ .Values.replicas }}
   # After a full stop, no member becomes ready on its own.
   podManagementPolicy: Parallel
+  {{- if eq (toString .Values.updateStrategy) "OnDelete" }}
+  updateStrategy: { type: OnDelete, rollingUpdate: null }
+  {{- else }}
+  # With a partition, a deleted pod returns with the newest template. maxUnavailable is 1 by default.
+  updateStrategy: { type: RollingUpdate, rollingUpdate: { partition: 0 } }
+  {{- end }}
   selector:
     matchLabels: {{- include "pillion.labels" . | nindent 6 }}
   template:
@@ -46,6 +52,14 @@ spec:
                 labelSelector:
                   matchLabels: {{- include "pillion.labels" . | nindent 20 }}
           {{- end }}
+      {{- if .Values.cluster.secret }}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: {{ if eq (toString .Values.zoneSpread) "required" }}DoNotSchedule{{ else }}ScheduleAnyway{{ end }}
+          labelSelector:
+            matchLabels: {{- include "pillion.labels" . | nindent 14 }}
+      {{- end }}
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
@@ -91,7 +105,8 @@ spec:
             {{- if .Values.cluster.secret }}
             - { name: cluster, containerPort: 9093 }
             {{- end }}
-          # A member is ready once it is in sync, which paces a rolling update. A failed connector raises an alert instead.
+          # A member is ready once it has reached PostgreSQL, is in sync, and its peers can reach it. That paces a rolling
+          # update. A failed connector raises an alert instead.
           readinessProbe:
             httpGet: { path: "/readyz?part=broker", port: metrics }
             periodSeconds: 2
