@@ -82,6 +82,12 @@ impl ClusterHandle {
         }
     }
 
+    /// Completes with the first view in which a leader of an epoch after `epoch` serves. It outlasts the term.
+    pub(crate) fn next_leader(&self, epoch: i32) -> impl Future<Output = Option<Arc<View>>> + Send + use<> {
+        let mut view = self.view.clone();
+        async move { view.wait_for(|view| view.epoch > epoch && view.leader.is_some()).await.ok().map(|it| Arc::clone(&it)) }
+    }
+
     /// Runs an operator's command on this member.
     ///
     /// # Errors

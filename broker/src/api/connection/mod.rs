@@ -420,6 +420,9 @@ impl Connection {
         for parked in self.parked.drain(..) {
             parked.expire();
         }
+        if self.queue.detach() {
+            return;
+        }
         let has_term_ended = self.broker.cluster.as_ref().is_some_and(|cluster| cluster.term_end().is_cancelled());
         let timeout = if has_term_ended { TERM_DRAIN_TIMEOUT } else { DRAIN_TIMEOUT };
         if tokio::time::timeout(timeout, self.queue.drain()).await.is_err() {
@@ -443,9 +446,10 @@ async fn within_limit(account: &Account, is_waiting: bool) {
 }
 
 impl Drop for Connection {
-    /// Whichever way it ends, nobody waits for its answers any more.
     fn drop(&mut self) {
-        self.queue.close();
+        if !self.queue.detach() {
+            self.queue.close();
+        }
         for parked in self.parked.drain(..) {
             parked.abandon();
         }

@@ -56,6 +56,11 @@ pub(in crate::api) struct Reply {
 }
 
 impl Reply {
+    /// Whether the leader has a response, instead of closing the connection.
+    pub(in crate::api) fn has_response(&self) -> bool {
+        !self.frame.is_empty()
+    }
+
     /// Sends the leader's response to the client.
     pub(in crate::api) fn relay(self, responder: Responder) {
         let delay = Duration::from_millis(u64::try_from(self.throttle_time_ms).unwrap_or(0));

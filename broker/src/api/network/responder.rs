@@ -99,6 +99,13 @@ impl Responder {
         self.charge.add(bytes);
     }
 
+    /// Keeps the socket open for this response when a member's term ends, which closes its connections.
+    pub(crate) fn outlast_term(&self) {
+        if let Destination::Slot(queue, slot) = &self.destination {
+            queue.set_lasting(*slot);
+        }
+    }
+
     /// The request's version.
     pub(crate) fn version(&self) -> i16 {
         self.version

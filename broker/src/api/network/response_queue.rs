@@ -85,6 +85,8 @@ struct State {
     closed: bool,
     /// The connection's task waits for the last answer to be sent.
     draining: bool,
+    /// The slot whose response may be sent after the connection's task has ended.
+    lasting: Option<u64>,
     /// The end of the time for which a quota keeps the connection from being read.
     muted_until: Option<Instant>,
 }
@@ -214,6 +216,22 @@ impl ResponseQueue {
         // It fails only where the other end was quicker.
         let _ = rustix::net::shutdown(&self.stream, rustix::net::Shutdown::Both);
         self.changed.notify_one();
+    }
+
+    /// Lets the response in `slot` be sent after the connection's task has ended.
+    pub(super) fn set_lasting(&self, slot: u64) {
+        self.state.lock().lasting = Some(slot);
+    }
+
+    /// Returns whether the next response is a lasting one, and then drops the later ones, which may refer to logs. The
+    /// socket closes when the responders are gone.
+    pub(crate) fn detach(&self) -> bool {
+        let mut state = self.state.lock();
+        let is_lasting = state.lasting == Some(state.first) && matches!(state.slots.front(), Some(Slot::Waiting));
+        if is_lasting {
+            state.slots.truncate(1);
+        }
+        is_lasting
     }
 
     /// Whether the connection is to end.
