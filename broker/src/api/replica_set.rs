@@ -7,13 +7,15 @@ use pillion_wire::ErrorCode;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::coordinator::runtime::{Hosted, Shard};
-use crate::membership::{ArbiterState, View};
+use crate::membership::{ArbiterState, Role, View};
 use crate::metadata::catalogue::Topic;
 use crate::state::BrokerState;
 use crate::state::cluster::{ClusterHandle, Phase};
 
 /// The time for which a member without a leader keeps a connection that sends requests.
 const LEADERLESS_MAX: Duration = Duration::from_secs(3);
+/// The same for an isolated leader, whose successor probably serves already.
+const ISOLATED_MAX: Duration = Duration::from_millis(250);
 /// The longest time that a request waits in a coordinator while commits are blocked.
 const BLOCKED_WAIT_MAX: Duration = Duration::from_secs(1);
 
@@ -24,7 +26,7 @@ pub(super) fn is_leader(broker: &BrokerState) -> bool {
 
 /// Whether a leader reaches neither the arbiter nor any member that could replace it. It commits nothing then, and would
 /// keep its clients from a successor that it cannot know of.
-fn is_isolated(view: &View) -> bool {
+pub(super) fn is_isolated(view: &View) -> bool {
     matches!(view.arbiter, ArbiterState::Unreachable(_)) && view.in_sync.len() > 1 && view.live_in_sync().count() <= 1
 }
 
@@ -145,9 +147,15 @@ pub(super) async fn admit_connection(broker: &BrokerState, cluster: &ClusterHand
     let mut caught_up = broker.catalogue.caught_up();
     if timeout_at(deadline, caught_up.wait_for(|is_caught_up| *is_caught_up)).await.is_ok_and(|seen| seen.is_ok()) {
         await_catalogue(broker, cluster).await;
-        return true;
+        return is_admitted(cluster);
     }
-    cluster.view().leader.is_none() && broker.topics.snapshot().all().next().is_some()
+    cluster.view().leader.is_none() && is_admitted(cluster) && broker.topics.snapshot().all().next().is_some()
+}
+
+/// Whether the set lists this node. One that it does not may have found the members' addresses in a copy of the database,
+/// so it gives its clients nothing.
+fn is_admitted(cluster: &ClusterHandle) -> bool {
+    cluster.view().role != Role::Joining
 }
 
 /// Prepares a member for a connection's next request, and returns whether to serve it. `leaderless_since` is the
@@ -160,8 +168,12 @@ pub(super) async fn admit_request(
     cluster: &ClusterHandle,
     leaderless_since: &mut Option<Instant>,
 ) -> bool {
+    if !is_admitted(cluster) {
+        return false;
+    }
     if !is_leader(broker) && other_leader(&cluster.view()).is_none() {
-        return leaderless_since.get_or_insert_with(Instant::now).elapsed() < LEADERLESS_MAX;
+        let limit = if cluster.phase() == Phase::Serving { ISOLATED_MAX } else { LEADERLESS_MAX };
+        return leaderless_since.get_or_insert_with(Instant::now).elapsed() < limit;
     }
     *leaderless_since = None;
     if cluster.phase() == Phase::Following {

@@ -6,7 +6,7 @@ use pillion_wire::messages::create_topics::{CreatableReplicaAssignment, Creatabl
 use pillion_wire::messages::describe_topic_partitions::DescribeTopicPartitionsResponsePartition;
 use pillion_wire::messages::*;
 
-use crate::set::{Set, TOPIC};
+use crate::set::{DATA, Set, TOPIC};
 use crate::support::{Client, batch, create_topic, fetch_request, metadata, produce_request, producer_id};
 
 /// Timeouts that no load makes expire, so that only a test changes the leader or the in-sync set.
@@ -81,6 +81,49 @@ fn every_member_describes_the_same_set() {
     assert_eq!(metadata(&mut client, &[]).brokers.len(), 2);
     let cluster = client.call(&DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() }, 2);
     assert_eq!(Vec::from_iter(cluster.brokers.iter().map(|broker| broker.is_fenced)), [false, false, true]);
+}
+
+#[test]
+fn no_member_lists_a_follower_that_runs_but_is_out_of_sync() {
+    let set = Set::formed(3, &[STABLE[0], ("replica.lag.time.max.ms", "3000")]);
+    let await_brokers = |expected: &[i32]| {
+        for node in 1..=3 {
+            let brokers = || metadata(&mut set.client(node), &[]).brokers.into_iter().map(|broker| broker.node_id);
+            set.wait_for("the list of brokers", || brokers().eq(expected.iter().copied()).then_some(()));
+            let cluster = set.client(node).call(&DescribeClusterRequest::default(), 2);
+            assert_eq!(Vec::from_iter(cluster.brokers.iter().map(|broker| broker.broker_id)), expected);
+        }
+    };
+    set.produce("copied");
+    let held = set.disk(3).hold_syncs_of(format!("{DATA}/{TOPIC}-0"));
+    set.produce("stuck");
+    await_brokers(&[1, 2]);
+    assert!(!set.status(1).members[2].is_silent);
+    held.release();
+    await_brokers(&[1, 2, 3]);
+}
+
+#[test]
+fn a_node_serves_no_client_until_the_set_lists_it() {
+    let mut set = Set::new(&[("cluster.session.timeout.ms", "1000")]);
+    let single = set.machine(1).start();
+    create_topic(&mut single.client(), TOPIC, 1, &[]);
+    single.stop();
+    set.arbiter.set_down(true);
+    set.start(1);
+    assert_eq!(described(&set, 1), None);
+    set.arbiter.set_down(false);
+    set.wait_for("a response", || described(&set, 1));
+}
+
+#[test]
+fn a_minimum_that_the_set_overrides_reads_back_as_declared() {
+    let set = Set::formed(3, &STABLE);
+    for (topic, declared) in [("lowered", "1"), ("impossible", "9")] {
+        create_topic(&mut set.client(1), topic, 1, &[("min.insync.replicas", declared)]);
+        assert_eq!([1, 2].map(|node| setting(&mut set.client(node), (2, topic), "min.insync.replicas")), [declared; 2]);
+    }
+    assert_eq!(setting(&mut set.client(1), (2, TOPIC), "min.insync.replicas"), "2");
 }
 
 #[test]
@@ -181,6 +224,17 @@ fn a_reassignment_names_the_leader_that_a_preferred_election_hands_over_to() {
     assert_eq!(elect(&set, 1, 0), Some(ErrorCode::None));
     set.wait_for("the handover", || described(&set, 1).filter(|partition| partition.leader_id == 2));
     assert_eq!(set.values(), ["kept"]);
+}
+
+#[test]
+fn the_leader_its_successor_and_a_third_member_each_respond_to_an_election_when_the_successor_serves() {
+    let set = Set::formed(3, &STABLE);
+    for (asked, replicas) in [(1, [2, 1, 3]), (3, [3, 1, 2]), (2, [1, 2, 3])] {
+        assert_eq!(reassign(&mut set.leader_client(), &[&replicas, &replicas]), [ErrorCode::None; 2]);
+        assert_eq!(elect(&set, asked, 0), Some(ErrorCode::None), "node {asked}");
+        assert_eq!([set.status(asked).leader, set.status(replicas[0]).leader], [Some(replicas[0]); 2]);
+        set.await_in_sync(&[1, 2, 3]);
+    }
 }
 
 #[test]

@@ -9,7 +9,7 @@ use uuid::Uuid;
 use crate::clients::{STABLE, described};
 use crate::groups;
 use crate::set::{DATA, Set, TOPIC};
-use crate::support::{Client, eventually};
+use crate::support::{Client, batch, eventually, produce_request};
 use crate::transactions::{ID, end_request, find_coordinator, init};
 
 const GROUP: &str = "billing";
@@ -52,6 +52,21 @@ fn requests_that_wait_in_a_coordinator_are_answered_when_commits_become_blocked(
     set.start(2);
     set.wait_for("a commit", || (groups::commit(&mut client, GROUP, TOPIC, 0, 3) == 0).then_some(()));
     assert_eq!(client.call(&fetch_offsets(true), 7).topics[0].partitions[0].committed_offset, 3);
+}
+
+#[test]
+fn a_leader_that_becomes_isolated_fails_the_writes_that_wait_for_a_commit() {
+    let mut set = Set::formed(2, &STABLE);
+    set.produce("committed");
+    set.arbiter.set_down(true);
+    let (mut client, held) = (set.client(1), set.disk(2).hold_syncs_of(DATA));
+    client.send(&ProduceRequest { timeout_ms: i32::MAX, ..produce_request(TOPIC, 0, batch(&["waiting"])) }, 12);
+    eventually("the copy", || held.waiting() > 0);
+    set.machine(2).crash(0);
+    held.release();
+    set.kill(2);
+    let response = client.receive::<ProduceRequest>(12);
+    assert_eq!(response.responses[0].partition_responses[0].error_code, ErrorCode::NotLeaderOrFollower.code());
 }
 
 #[test]

@@ -1,7 +1,7 @@
 //! DescribeCluster (60), versions 0 to 2: the brokers that have the client's listener.
 //!
-//! Asked for controllers (endpoint type 2) it answers MISMATCHED_ENDPOINT_TYPE, as any broker listener does. A silent
-//! member of a replica set counts as fenced.
+//! Asked for controllers (endpoint type 2) it answers MISMATCHED_ENDPOINT_TYPE, as any broker listener does. A follower
+//! that is silent or out of sync counts as fenced.
 
 use pillion_wire::ErrorCode;
 use pillion_wire::messages::describe_cluster::DescribeClusterBroker;
@@ -37,10 +37,10 @@ pub(crate) fn handle(call: Call, request: DescribeClusterRequest) -> Flow {
         broker_id: node.id,
         host: node.host.clone(),
         port: node.port.into(),
-        is_fenced: node.is_silent,
+        is_fenced: node.is_fenced,
         ..DescribeClusterBroker::default()
     };
-    let nodes = topology.nodes.iter().filter(|node| request.include_fenced_brokers || !node.is_silent);
+    let nodes = topology.nodes.iter().filter(|node| request.include_fenced_brokers || !node.is_fenced);
     let response = DescribeClusterResponse {
         cluster_id: broker.cluster_id.clone(),
         controller_id: topology.controller_id(),

@@ -279,8 +279,10 @@ fn respond(mut call: Call, (acks, timeout_ms): (i16, i32), mut response: Produce
     match acks {
         ACKS_ALL => {
             let pending = answer_when_durable(responder, response, appended, &call.broker.partitions);
-            if let Some((pending, timeout)) = pending.zip(timeout) {
-                call.resources.produce_timeouts.watch(&pending, timeout);
+            if let Some((pending, timeout)) = pending.zip(timeout)
+                && let Some(cluster) = &call.broker.cluster
+            {
+                call.resources.produce_timeouts.watch(&pending, timeout, cluster);
             }
         }
         ACKS_NONE if results.any(|result| result.error_code != 0) => responder.close(),

@@ -13,8 +13,9 @@ pub(super) struct Node {
     pub(super) id: i32,
     pub(super) host: String,
     pub(super) port: u16,
-    /// Silent members are not listed as brokers, because clients send some requests to all of those.
-    pub(super) is_silent: bool,
+    /// A follower that is silent or out of sync may refuse clients, or have an outdated catalogue. It is not listed as a
+    /// broker, because clients send some requests to all of those.
+    pub(super) is_fenced: bool,
 }
 
 pub(super) struct Topology {
@@ -37,7 +38,7 @@ impl Topology {
         let (host, port) = (listener.advertised_host.clone(), listener.advertised_port);
         let mut topology = Self {
             node_id,
-            nodes: vec![Node { id: node_id, host, port, is_silent: false }],
+            nodes: vec![Node { id: node_id, host, port, is_fenced: false }],
             leader_id: Some(node_id),
             epoch: broker.leader_epoch(),
             replicas: vec![node_id],
@@ -51,14 +52,17 @@ impl Topology {
         }
         let other = |member: &Member| {
             let address = member.listeners.get(&listener.name).filter(|_| member.node_id != node_id)?;
-            // Without a leader, this member may be the one that is cut off.
-            let is_silent =
-                view.silent.contains(&member.node_id) && topology.leader_id.is_some_and(|id| id != member.node_id);
-            Some(Node { id: member.node_id, host: address.host.clone(), port: address.port, is_silent })
+            Some(Node { id: member.node_id, host: address.host.clone(), port: address.port, is_fenced: false })
         };
         let others: Vec<_> = view.members.iter().filter_map(other).collect();
         topology.nodes.extend(others);
         topology.nodes.sort_by_key(|node| node.id);
+        // Without a leader, this member may be the one that is cut off.
+        if let Some(leader_id) = topology.leader().map(|leader| leader.id) {
+            for node in topology.nodes.iter_mut().filter(|node| node.id != leader_id) {
+                node.is_fenced = !view.live_in_sync().any(|id| id == node.id);
+            }
+        }
         let mut replicas: Vec<_> = view.members.iter().map(|member| member.node_id).collect();
         replicas.sort_by_key(|id| Some(*id) != view.preferred_leader.or(topology.leader_id));
         let those = |is_wanted: &dyn Fn(&i32) -> bool| replicas.iter().copied().filter(is_wanted).collect();
@@ -73,7 +77,7 @@ impl Topology {
     }
 
     pub(super) fn brokers(&self) -> impl Iterator<Item = &Node> {
-        self.nodes.iter().filter(|node| !node.is_silent)
+        self.nodes.iter().filter(|node| !node.is_fenced)
     }
 
     /// The leader, if there is one and it has the client's listener.

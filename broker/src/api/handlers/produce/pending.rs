@@ -11,7 +11,9 @@ use tokio::time::Instant;
 
 use super::{explanation, refusal};
 use crate::api::network::Responder;
+use crate::api::replica_set::is_isolated;
 use crate::partition::{AppendError, Partition, PartitionShared};
+use crate::state::cluster::ClusterHandle;
 
 /// How often timeouts are checked while any request waits.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -80,12 +82,12 @@ impl Pending {
         }
     }
 
-    /// Reports every appended batch as timed out. One follower holds up all logs, so they are not told apart.
-    fn expire(&self) {
+    /// Fails every appended batch. One follower holds up all logs, so they are not told apart.
+    fn expire(&self, code: ErrorCode) {
         let Some(Unsent { responder, mut response, .. }) = self.0.lock().take() else { return };
         let results = response.responses.iter_mut().flat_map(|topic| &mut topic.partition_responses);
         for result in results.filter(|result| result.error_code == ErrorCode::None.code()) {
-            *result = refusal(result.index, ErrorCode::RequestTimedOut, explanation(ErrorCode::RequestTimedOut));
+            *result = refusal(result.index, code, explanation(code));
         }
         responder.answer(&response);
     }
@@ -103,31 +105,35 @@ struct Deadlines {
 
 impl ProduceTimeouts {
     /// Must be called within the runtime.
-    pub(super) fn watch(&self, pending: &Arc<Pending>, timeout: Duration) {
+    pub(super) fn watch(&self, pending: &Arc<Pending>, timeout: Duration, cluster: &Arc<ClusterHandle>) {
         let mut deadlines = self.0.lock();
         while deadlines.pending.pop_front_if(|(_, pending)| pending.strong_count() == 0).is_some() {}
         deadlines.pending.push_back((Instant::now() + timeout, Arc::downgrade(pending)));
         if !std::mem::replace(&mut deadlines.has_task, true) {
-            tokio::spawn(expire_overdue(Arc::clone(&self.0)));
+            tokio::spawn(expire_overdue(Arc::clone(&self.0), Arc::clone(cluster)));
         }
     }
 }
 
-/// Runs until no response is pending.
-async fn expire_overdue(deadlines: Arc<Mutex<Deadlines>>) {
+/// Runs until no response is pending. An isolated leader fails all of them: a producer looks for the successor only
+/// after an error, and its Metadata request may wait on the same connection.
+async fn expire_overdue(deadlines: Arc<Mutex<Deadlines>>, cluster: Arc<ClusterHandle>) {
     let mut has_task = true;
     while has_task {
         tokio::time::sleep(CHECK_INTERVAL).await;
+        let is_isolated = is_isolated(&cluster.view());
         let (now, mut overdue, mut deadlines) = (Instant::now(), Vec::new(), deadlines.lock());
         deadlines.pending.retain(|(deadline, pending)| {
-            if *deadline <= now {
+            let is_overdue = is_isolated || *deadline <= now;
+            if is_overdue {
                 overdue.extend(pending.upgrade());
             }
-            *deadline > now && pending.strong_count() > 0
+            !is_overdue && pending.strong_count() > 0
         });
         has_task = !deadlines.pending.is_empty();
         deadlines.has_task = has_task;
         drop(deadlines);
-        overdue.iter().for_each(|pending| pending.expire());
+        let code = if is_isolated { ErrorCode::NotLeaderOrFollower } else { ErrorCode::RequestTimedOut };
+        overdue.iter().for_each(|pending| pending.expire(code));
     }
 }
