@@ -130,6 +130,78 @@ async fn a_standby_is_refused_until_it_is_promoted_and_a_silent_host_is_skipped(
 }
 
 #[tokio::test]
+async fn a_promotion_is_seen_before_its_checkpoint_without_wal_functions_and_the_old_row_can_be_amended() -> Result<()>
+{
+    let primary = Server::start_with(&["wal_level=replica", "checkpoint_timeout=1d"]).await?;
+    let standby = primary.standby("standby", &[]).await?;
+    // The checkpoint after the promotion takes minutes to write these pages.
+    let setup = "create role member login; grant create on schema public to member;
+        revoke execute on function pg_current_wal_lsn, pg_walfile_name from public;
+        create table ballast as select repeat('x', 1000) from generate_series(1, 10000)";
+    primary.connect().await?.batch_execute(setup).await?;
+    let [before, after] = [&primary, &standby].map(|it| table(&it.url().replace("postgres@", "member@"), "pillion"));
+    let old = before.read().await?.0;
+    assert!(before.swap(None, &row(1, old)).await?);
+    standby.catch_up_with(&primary).await?;
+    assert!(after.amend(&row(1, old), "notice".to_owned()).await.is_err());
+
+    standby.promote().await?;
+    let (client, new) = (standby.connect().await?, ServerHistory { timeline: 2, ..old });
+    assert_eq!(after.read().await?.0, new);
+    assert_eq!(client.query_one("select timeline_id from pg_control_checkpoint()", &[]).await?.get::<_, i32>(0), 1);
+    client.batch_execute("checkpoint").await?;
+    assert_eq!(after.read().await?.0, new);
+
+    let amended = ReplicaSetRow { document: "notice".to_owned(), ..row(1, old) };
+    let others =
+        [ReplicaSetRow { version: 2, ..row(1, old) }, row(1, new), row(1, ServerHistory { system_id: -1, ..old })];
+    for other in others.iter().chain([&amended]) {
+        assert!(!after.amend(other, "wrong".to_owned()).await?);
+    }
+    assert!(!table(&standby.url(), "other").amend(&row(1, old), "wrong".to_owned()).await?);
+    assert!(after.amend(&row(1, old), amended.document.clone()).await?);
+    assert!(after.read().await? == (new, Some(amended)));
+
+    client.batch_execute("revoke execute on function pg_control_recovery from public").await?;
+    let refusal = after.read().await.err().context("the timeline is unknown")?.to_string();
+    assert!(refusal.contains("EXECUTE on"), "{refusal}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_lost_row_is_not_inserted_while_a_restore_may_be_running() -> Result<()> {
+    let server = Server::start().await?;
+    let (client, member) = (server.connect().await?, table(&server.url(), "pillion"));
+    let placeholder = row(0, member.read().await?.0);
+    let create =
+        "create table pillion_replica_sets (name text, version int8, system_id int8, timeline int8, document text)";
+    for (step, reason) in [
+        ("drop schema public", "has no tables"),
+        ("create schema public; create table part (); alter extension plpgsql add table part", "has no tables"),
+        ("create table orders ()", "is missing"),
+        (create, "has no primary key"),
+    ] {
+        client.batch_execute(step).await?;
+        for error in [member.reinsert(&placeholder).await.err(), member.read().await.err()] {
+            let error = error.context(step)?.to_string();
+            assert!(error.contains(reason) && error.contains("pillion cluster repair"), "{error}");
+        }
+    }
+    client.batch_execute("alter table pillion_replica_sets add primary key (name)").await?;
+    assert!(member.read().await?.1.is_none() && member.reinsert(&placeholder).await?);
+
+    // No restore follows these drops.
+    client.batch_execute("drop table pillion_replica_sets").await?;
+    assert!(member.reinsert(&placeholder).await.is_err());
+    assert!(eventually_read(&member).await.1.is_none() && member.reinsert(&placeholder).await?);
+    client.batch_execute("drop table pillion_replica_sets, orders").await?;
+    assert!(member.reinsert(&placeholder).await.is_err());
+    table(&server.url(), "pillion").create_table().await?;
+    assert!(member.read().await?.1.is_none() && member.reinsert(&placeholder).await?);
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_row_that_the_synchronous_standby_lacks_is_neither_written_nor_read() -> Result<()> {
     let server = Server::start_with(&["synchronous_standby_names=missing", "synchronous_commit=local"]).await?;
     let (client, member) = (server.connect().await?, table(&server.url(), "pillion").awaiting_standbys());
