@@ -5,6 +5,7 @@
 //!
 //! Invariant: counters only grow while the process runs, whatever becomes of topics.
 
+mod damage;
 mod histogram;
 mod snapshot;
 
@@ -20,6 +21,7 @@ pub use snapshot::{
     NetworkSnapshot, SnapshotLimits, TopicSnapshot,
 };
 
+use damage::DamageRegister;
 use histogram::Histogram;
 
 /// A number that only grows, alone on its cache lines: workers add to different ones at the same time.
@@ -69,6 +71,7 @@ pub(crate) struct Metrics {
     pub(crate) syncs: Histogram,
     /// Syncs that failed.
     pub(crate) sync_failures: Counter,
+    pub(crate) damage: DamageRegister,
 }
 
 impl Metrics {

@@ -7,13 +7,15 @@ use std::sync::atomic::Ordering;
 use super::replica::Rewind;
 use super::{AppendError, Partition, State};
 use crate::partition::sync::SyncJob;
-use crate::storage::log::{Due, Log, LogConfig, LogError};
+use crate::storage::log::{Due, Log, LogConfig, LogError, OpenSegment};
 
 /// Bytes behind the recovery point that a start may have to look at: fewer are not worth a checkpoint. Ten thousand
 /// partitions with as many each are read in about a second on two cores.
 const UNCHECKED_BYTES: u64 = 256 * 1024;
 /// The smallest active segment that is rolled for compaction when the disk is nearly full.
 const COMPACTED_ROLL_BYTES: u64 = 256 * 1024;
+/// How often work on a segment is repeated because retention or compaction has replaced the segment.
+const SEGMENT_ATTEMPTS_MAX: usize = 8;
 
 /// What of a partition is written down in the data directory's checkpoint files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -282,6 +284,22 @@ impl Partition {
             state.log.advance_log_start(planned);
             state.announce(true);
         }
+    }
+
+    /// Runs `work` on the segment that holds `offset`, without holding the partition; `None` if there is none, or the
+    /// partition is closed. Blocks.
+    pub(crate) fn with_segment<T>(&self, offset: i64, work: impl Fn(&OpenSegment<'_>) -> T) -> Option<T> {
+        let _upkeep = self.upkeep.read();
+        let open_state = || Some(self.state.lock()).filter(|state| state.closed.is_none());
+        for _ in 0..SEGMENT_ATTEMPTS_MAX {
+            let snapshot = open_state()?.log.segment_snapshot(offset)?;
+            let is_current = || open_state().is_some_and(|state| snapshot.is_current(&state.log));
+            let segment = snapshot.open();
+            if let Some(result) = is_current().then(|| work(&segment)).filter(|_| is_current()) {
+                return Some(result);
+            }
+        }
+        None
     }
 
     /// Sets other settings, which hold from the next append on.

@@ -3,6 +3,7 @@
 //! Nothing waits for them; an error is logged, and the next round tries again.
 
 mod compaction;
+pub(super) mod verification;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -101,6 +101,20 @@ impl BrokerObserver {
         (!failure.is_out_of_space).then_some(failure.message)
     }
 
+    /// The number of logs, the catalogue's included, in which the background verification has found damage that is still
+    /// there; `None` once the broker has stopped.
+    #[must_use]
+    pub fn damaged_logs(&self) -> Option<usize> {
+        Some(self.observed.state.upgrade()?.metrics.damage.damaged_logs().len())
+    }
+
+    /// The number of damaged ranges that were replaced by another member's batches since the process started; `None` once
+    /// the broker has stopped.
+    #[must_use]
+    pub fn healed_ranges(&self) -> Option<u64> {
+        Some(self.observed.state.upgrade()?.metrics.damage.healed.get())
+    }
+
     /// The counts of logins, and the expiry of the listeners' certificates; `None` once the broker has stopped.
     #[must_use]
     pub fn authentication(&self) -> Option<AuthenticationSnapshot> {

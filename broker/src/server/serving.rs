@@ -7,6 +7,7 @@ use tokio_util::task::TaskTracker;
 
 use super::listeners::Listeners;
 use super::maintenance::Maintenance;
+use super::maintenance::verification::Verifier;
 use crate::api::dispatch::RequestResources;
 use crate::api::{connection, replica_set};
 use crate::coordinator::groups::coordinator::OFFSETS_TOPIC;
@@ -43,6 +44,19 @@ impl Serving {
 
     pub(super) fn start_maintenance(&mut self) {
         self.maintenance.get_or_insert_with(|| Maintenance::start(&self.state));
+    }
+
+    /// Starts to scan the logs for damage. The caller must take the findings.
+    pub(super) fn start_verifier(&self) -> Verifier {
+        let verifier = Verifier::new(Arc::clone(&self.state), self.tasks.clone());
+        self.spawn(verifier.clone().scan());
+        verifier
+    }
+
+    /// Runs `task` until the stop.
+    pub(super) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        let stop = self.stop.clone();
+        self.tasks.spawn(async move { stop.run_until_cancelled(task).await });
     }
 
     pub(super) fn accept_clients(&self, listeners: &Listeners) {

@@ -61,6 +61,13 @@ impl Broker {
         let mut serving = Serving::new(state);
         serving.start_coordinators();
         serving.start_maintenance();
+        let verifier = serving.start_verifier();
+        serving.spawn(async move {
+            // A single node has no other copy, so it only reports.
+            loop {
+                verifier.next_finding().await;
+            }
+        });
         serving.accept_clients(&listeners);
         let observed = Observed::default();
         observed.show(&serving.state, &serving.resources);

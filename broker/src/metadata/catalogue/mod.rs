@@ -36,6 +36,7 @@ use store::{Change, Entries, Store};
 pub(crate) use topics::{Topic, TopicUsage, Topics, TopicsSnapshot};
 
 use crate::storage::disk::OpenFiles;
+use crate::storage::log::Log;
 use crate::storage::log::compaction::CompactionError;
 pub(crate) use crate::storage::names::CATALOGUE_DIRECTORY as DIRECTORY;
 
@@ -189,6 +190,11 @@ impl Catalogue {
     pub(crate) fn compact(&self, dedupe_buffer_bytes: usize) -> Result<(), CompactionError> {
         let _writing = self.store.writing.lock();
         self.store.compact(self.replica.as_ref().map(|replica| replica.cleanable_below()), dedupe_buffer_bytes)
+    }
+
+    /// Runs `work` while it holds the log; `None` if that is offline.
+    pub(crate) fn with_log<T>(&self, work: impl FnOnce(&Log) -> T) -> Option<T> {
+        self.store.log().ok().map(|log| work(&log))
     }
 
     /// Trims and syncs the log for a clean stop. Blocks.

@@ -17,7 +17,7 @@ const BACKOFF_MIN: Duration = Duration::from_millis(10);
 /// A partition whose cleaning failed. Its log is whole, and only grows.
 struct Failed {
     partition: Weak<Partition>,
-    /// The disk refused, which may pass; damage does not.
+    /// The disk refused, which may pass; damage does not, unless it is healed.
     is_tried_again: bool,
 }
 
@@ -25,8 +25,10 @@ struct Failed {
 pub(super) fn run(broker: &Arc<BrokerState>, signal: &Signal) {
     let backoff = || broker.settings.in_force().config().log.cleaner_backoff.max(BACKOFF_MIN);
     let mut failed: Vec<Failed> = Vec::new();
+    let mut healed = 0;
     while signal.wait_until(Instant::now() + backoff()) {
-        failed.retain(|one| !one.is_tried_again && one.partition.strong_count() > 0);
+        let has_healed = std::mem::replace(&mut healed, broker.metrics.damage.healed.get()) != healed;
+        failed.retain(|one| !one.is_tried_again && !has_healed && one.partition.strong_count() > 0);
         let buffer_bytes = key_map_bytes(broker);
         if let Err(error) = broker.catalogue.compact(buffer_bytes) {
             tracing::warn!(%error, "cannot compact the catalogue");

@@ -34,6 +34,7 @@ mod tail;
 #[cfg(test)]
 mod tests;
 mod truncation;
+mod verifying;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -53,6 +54,7 @@ pub(crate) use segments::read::{LogSlice, LogView, ReadFrom, Viewed};
 pub(crate) use segments::timestamps::TimestampedOffset;
 pub(crate) use swapping::CleanedGroup;
 pub(crate) use tail::LogTail;
+pub(crate) use verifying::{Cursor, OpenSegment, Verified};
 
 use uuid::Uuid;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use pillion_wire::records::{BatchHeader, HEADER_BYTES};
 
 use super::LogError;
-use crate::storage::disk::DiskFile;
+use crate::storage::disk::{DiskFile, residency};
 
 /// Bytes read at once.
 const CHUNK_BYTES: u64 = 256 * 1024;
@@ -22,12 +22,23 @@ pub(super) struct BatchScanner {
     /// Bytes of the file from `buffered_from` on.
     buffer: Vec<u8>,
     buffered_from: u64,
+    is_background: bool,
+    bytes_read: u64,
 }
 
 impl BatchScanner {
     /// A walk over `file` from `position`, where a batch begins, to `end`.
     pub(super) fn new(file: Arc<dyn DiskFile>, position: u64, end: u64) -> Self {
-        Self { file, position, end, buffer: Vec::new(), buffered_from: position }
+        Self { file, position, end, buffer: Vec::new(), buffered_from: position, is_background: false, bytes_read: 0 }
+    }
+
+    /// As [`BatchScanner::new`], for a walk that leaves the page cache as it finds it.
+    pub(super) fn in_background(file: Arc<dyn DiskFile>, position: u64, end: u64) -> Self {
+        Self { is_background: true, ..Self::new(file, position, end) }
+    }
+
+    pub(super) fn bytes_read(&self) -> u64 {
+        self.bytes_read
     }
 
     /// Where the next batch would begin.
@@ -55,7 +66,8 @@ impl BatchScanner {
         Ok(Some((at, header)))
     }
 
-    fn header(&mut self) -> io::Result<Option<BatchHeader>> {
+    /// As [`BatchScanner::next_header`], without moving on.
+    pub(super) fn header(&mut self) -> io::Result<Option<BatchHeader>> {
         let at = self.position;
         if at + HEADER_BYTES as u64 > self.end {
             return Ok(None);
@@ -93,7 +105,11 @@ impl BatchScanner {
         if self.buffered(position) < length {
             let left = self.end.saturating_sub(position);
             self.buffer.resize(left.min(CHUNK_BYTES).max(length as u64) as usize, 0);
-            let read = self.file.read_at(position, &mut self.buffer)?;
+            let read = match self.is_background {
+                true => residency::read_without_caching(&*self.file, position, &mut self.buffer)?,
+                false => self.file.read_at(position, &mut self.buffer)?,
+            };
+            self.bytes_read += read as u64;
             self.buffer.truncate(read);
             self.buffered_from = position;
             if read < length {

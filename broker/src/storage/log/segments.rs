@@ -36,6 +36,10 @@ impl Segments {
         self.next_offset
     }
 
+    pub(super) fn generation(&self) -> u64 {
+        self.generation
+    }
+
     /// The position of the next append.
     pub(super) fn end(&self) -> LogPosition {
         let (segment, position) = self.last().map_or((self.next_offset, 0), |active| (active.base_offset, active.size));
