@@ -36,7 +36,7 @@ export function overview() {
       sampled = Date.now();
     }
     notices.replaceChildren(...seen.readiness.reasons.map((reason) =>
-      h("p", { class: "notice bad" }, `Not ready: ${reason.part}: ${reason.reason}`)), ...offline(seen.broker), ...following(seen));
+      h("p", { class: "notice bad" }, `Not ready: ${reason.part}: ${reason.reason}`)), ...offline(seen.broker), ...damaged(seen), ...following(seen));
     show(tiles, seen, before ?? earlier(seen, samples));
     before = seen;
     // The last hour in steps of ten seconds, then what this page saw itself.
@@ -77,6 +77,14 @@ export function connectorTable() {
 function offline(broker) {
   if (!broker?.offlinePartitions) return [];
   return [h("p", { class: "notice bad" }, `${count(broker.offlinePartitions)} of ${count(broker.partitions)} partitions are offline. Check the disk and the broker's log, then restart the broker.`)];
+}
+
+function damaged({ broker, hasReplicaSet }) {
+  const fix = hasReplicaSet ? "They are copied again once another member has them intact." : "Restore them from a backup, or delete the records up to the damage.";
+  const notices = [];
+  if (broker?.damagedPartitions) notices.push(h("p", { class: "notice bad" }, `Partitions with damaged batches: ${count(broker.damagedPartitions)}. The broker's log names the files. ${fix}`));
+  if (broker?.healedRanges) notices.push(h("p", { class: "notice" }, `Damaged ranges that were copied again from another member: ${count(broker.healedRanges)}. Check the disk.`));
+  return notices;
 }
 
 function sampleOf({ nowMs, broker, connectors, process }) {

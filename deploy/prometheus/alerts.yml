@@ -22,6 +22,19 @@ groups:
         annotations:
           summary: "{{ $value }} partitions on {{ $labels.instance }} are offline"
           description: "A sync failed or a log is corrupt, and these partitions accept no writes. Check the disk, then restart the broker."
+      - alert: PillionPartitionsDamaged
+        expr: pillion_broker_damaged_partitions > 0
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $value }} partitions on {{ $labels.instance }} have damaged batches"
+          description: "Consumers cannot read them, and no other member has supplied an intact copy. The log names the files."
+      - alert: PillionDamageHealed
+        expr: increase(pillion_log_healed_ranges_total[1h]) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "Damaged batches on {{ $labels.instance }} were copied again from another member"
+          description: "Nothing was lost, but the disk may be failing."
       - alert: PillionSyncFailed
         expr: increase(pillion_log_sync_failures_total[10m]) > 0
         labels: { severity: critical }

@@ -31,6 +31,8 @@ pub(super) async fn overview(
         let broker = watched.broker().filter(|_| is_monitor).and_then(|broker| {
             let mut seen = broker_json(&broker.snapshot(TOTALS)?, &first_groups(&broker, GROUPS_MAX, group_bytes));
             seen["producedRecords"] = produced_records(&broker).into();
+            seen["damagedPartitions"] = broker.damaged_logs().into();
+            seen["healedRanges"] = broker.healed_ranges().into();
             Some(seen)
         });
         (broker, process::look().filter(|_| is_monitor), watched)

@@ -1,6 +1,6 @@
 //! The broker as a whole.
 
-use pillion_broker::BrokerSnapshot;
+use pillion_broker::{BrokerObserver, BrokerSnapshot};
 
 use crate::exposition::{Exposition, Kind};
 
@@ -26,6 +26,21 @@ pub(super) fn write(exposition: &mut Exposition, seen: &BrokerSnapshot) {
             disk.free_bytes_min,
         );
     }
+}
+
+/// Writes the results of the background verification.
+pub(super) fn write_damage(exposition: &mut Exposition, broker: &BrokerObserver) {
+    let Some((damaged, healed)) = broker.damaged_logs().zip(broker.healed_ranges()) else { return };
+    exposition.gauge(
+        "pillion_broker_damaged_partitions",
+        "Number of partitions that are served although they have damaged batches. The catalogue counts as one.",
+        damaged,
+    );
+    exposition.counter(
+        "pillion_log_healed_ranges_total",
+        "Damaged ranges of batches that were replaced by those of another member of the replica set.",
+        healed,
+    );
 }
 
 fn requests(exposition: &mut Exposition, seen: &BrokerSnapshot) {

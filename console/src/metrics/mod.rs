@@ -102,6 +102,9 @@ fn scrape(watched: &Watched, bytes: usize) -> String {
         topics::write(&mut exposition, &seen);
         groups::write(&mut exposition, &seen, &group_types);
     }
+    if let Some(broker) = watched.broker() {
+        broker::write_damage(&mut exposition, &broker);
+    }
     if let Some(seen) = watched.broker().and_then(|broker| broker.share_groups()) {
         groups::write_share_totals(&mut exposition, &seen);
     }

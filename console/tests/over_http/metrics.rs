@@ -88,6 +88,8 @@ async fn what_is_shown_is_what_was_done() {
     assert_eq!(produced.unwrap().2, 5.0);
     assert!(value(&families, "pillion_log_sync_duration_seconds", "") > 0.0);
     assert_eq!(value(&families, "pillion_broker_offline_partitions", ""), 0.0);
+    assert_eq!(value(&families, "pillion_broker_damaged_partitions", ""), 0.0);
+    assert_eq!(value(&families, "pillion_log_healed_ranges_total", ""), 0.0);
     assert_eq!(value(&families, "pillion_connector_state", "connector=\"shop\",state=\"starting\""), 1.0);
     assert_eq!(value(&families, "pillion_connector_state", "connector=\"shop\",state=\"streaming\""), 0.0);
     scene.stop().await;
