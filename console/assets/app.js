@@ -98,7 +98,7 @@ async function tick() {
     else current.element.querySelector(":scope > .refusal")?.remove();
   } catch (error) {
     if (mine !== turn || error.name === "AbortError") return;
-    if (error instanceof Refusal) refuse(current.element, error.message);
+    if (error instanceof Refusal) refuse(current.element, error.message, error.leaderHost);
     else if (error instanceof TypeError) {
       lost.hidden = false;
       ready.dataset.state = "";
@@ -112,10 +112,14 @@ async function tick() {
   if (current.every) timer = setTimeout(tick, document.hidden ? 30_000 : current.every);
 }
 
-function refuse(element, reason) {
+function refuse(element, reason, leaderHost = null) {
   let notice = element.querySelector(":scope > .refusal");
   if (!notice) element.prepend(notice = h("p", { class: "notice bad refusal" }));
-  setText(notice, reason);
+  if (!leaderHost) return setText(notice, reason);
+  // Members have the same settings, so the leader's console differs only in its host.
+  const url = new URL(location.href);
+  url.hostname = leaderHost;
+  if (notice.querySelector("a")?.href !== url.href) notice.replaceChildren(`${reason}: `, h("a", { href: url.href }, url.host));
 }
 
 async function look() {

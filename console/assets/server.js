@@ -4,9 +4,10 @@
 export const refresh = () => dispatchEvent(new Event("pillion:refresh"));
 
 export class Refusal extends Error {
-  constructor(status, message) {
+  constructor(status, message, leaderHost = null) {
     super(message);
     this.status = status;
+    this.leaderHost = leaderHost;
   }
 }
 
@@ -36,7 +37,8 @@ async function answer(response) {
     return body;
   }
   if (response.status === 401) dispatchEvent(new Event("pillion:unauthorized"));
-  let reason = text.trim();
-  try { reason = JSON.parse(text).error ?? reason; } catch { /* plain text says it, too */ }
-  throw new Refusal(response.status, reason || `The request failed with status ${response.status}.`);
+  let body = null;
+  try { body = JSON.parse(text); } catch { /* The reason is plain text. */ }
+  const reason = body?.error ?? text.trim();
+  throw new Refusal(response.status, reason || `The request failed with status ${response.status}.`, body?.leaderHost);
 }

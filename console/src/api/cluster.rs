@@ -91,16 +91,8 @@ impl ClusterClient {
     /// # Errors
     /// On a follower that cannot reach the leader as a client.
     pub(super) fn check_leader(&self) -> Result<(), ApiError> {
-        if !self.watched.is_secured() || !self.watched.is_follower() {
-            return Ok(());
-        }
-        let leader = self.watched.replica_set().and_then(|set| set.status().leader);
-        let fix = leader
-            .map_or_else(|| "the replica set has none at the moment".to_owned(), |id| format!("open node {id}'s"));
-        let reason = format!(
-            "this node is a follower, and only the leader's console shows records, offsets, groups and connectors; {fix}"
-        );
-        Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, reason))
+        let set = self.watched.replica_set().filter(|_| self.watched.is_secured() && self.watched.is_follower());
+        set.map_or(Ok(()), |set| Err(ApiError::of_follower(&set.status())))
     }
 
     /// Discards the cached metadata of a deleted topic, which may be created again with other partitions.

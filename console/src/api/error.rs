@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use pillion_broker::ReplicaSetStatus;
 use pillion_client::batches::is_response_too_large;
 use pillion_client::{AdminError, ClientError, ErrorCode};
 use pillion_trace_context::{causes, redact};
@@ -15,11 +16,30 @@ use crate::memory::FIX;
 pub(super) struct ApiError {
     status: StatusCode,
     reason: String,
+    /// The host of the member whose console can serve the request.
+    leader_host: Option<String>,
 }
 
 impl ApiError {
     pub(super) fn new(status: StatusCode, reason: impl Into<String>) -> Self {
-        Self { status, reason: reason.into() }
+        Self { status, reason: reason.into(), leader_host: None }
+    }
+
+    /// A request that only the leader's console can serve.
+    pub(super) fn of_follower(set: &ReplicaSetStatus) -> Self {
+        let fix = set
+            .leader
+            .map_or_else(|| "the replica set has none at the moment".to_owned(), |id| format!("open node {id}'s"));
+        let reason = format!(
+            "this node is a follower, and only the leader's console shows records, offsets, groups and connectors; {fix}"
+        );
+        let hosts = |node_id: Option<i32>| {
+            let member = set.members.iter().filter(move |member| Some(member.node_id) == node_id);
+            member.flat_map(|member| member.listeners.values()).filter_map(|address| Some(address.rsplit_once(':')?.0))
+        };
+        // The link keeps the port, so on a shared host it would lead back to this console.
+        let leader_host = hosts(set.leader).find(|host| hosts(Some(set.node_id)).all(|own| own != *host));
+        Self { leader_host: leader_host.map(str::to_owned), ..Self::new(StatusCode::SERVICE_UNAVAILABLE, reason) }
     }
 
     /// Something asked for that cannot be.
@@ -99,6 +119,10 @@ impl From<tokio::task::JoinError> for ApiError {
 
 impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
-        (self.status, Json(json!({ "error": self.reason }))).into_response()
+        let mut body = json!({ "error": self.reason });
+        if let Some(host) = self.leader_host {
+            body["leaderHost"] = host.into();
+        }
+        (self.status, Json(body)).into_response()
     }
 }
