@@ -9,13 +9,15 @@ use pillion_cdc::ReplicaSetTable;
 use pillion_cdc::checks::{self, Finding, Verdict};
 use serde_json::json;
 
-use super::connectors::{Chosen, ConnectorsFlags};
+use super::connectors::ConnectorsFlags;
 use super::flags::ReplicaSetFlags;
 use super::process::{self, Kind};
 use super::text::{row, without_library_terms, write_columns};
 use crate::config::CLUSTER_POSTGRES;
 
 const ARBITER_TIMEOUT: Duration = Duration::from_secs(30);
+/// The start of the error for a configuration whose only problem is that it has no connector.
+const NO_CONNECTOR: &str = "the configuration cannot be used: no database is configured";
 
 /// A finding's check, verdict and message.
 type Line = (&'static str, Verdict, String);
@@ -28,7 +30,7 @@ Examples:
   pillion doctor --config pillion.toml                 check every connector in the file
   pillion doctor --config pillion.toml --json          for a deployment pipeline
   pillion doctor --config pillion.toml --command-config client.properties   a secured broker
-  pillion doctor --postgres URL --cluster URL          check a replica set's database too
+  pillion doctor --cluster URL                         check a replica set's database
 
 Doctor changes nothing and does not disturb a running connector. It checks the database even if
 no broker is running. The exit code is 1 if a check failed; warnings do not change it.")]
@@ -44,8 +46,11 @@ pub(super) struct Arguments {
 
 impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
-        let chosen = self.connectors.all()?;
         let layers = self.connectors.layers(|layers| self.replica_set.add_to(layers));
+        let chosen = match self.connectors.all() {
+            Err(error) if layers.has(CLUSTER_POSTGRES) && error.to_string().starts_with(NO_CONNECTOR) => Vec::new(),
+            chosen => chosen?,
+        };
         process::run(Kind::Tool, async {
             let (mut examined, has_several) = (Vec::with_capacity(chosen.len()), chosen.len() > 1);
             for one in chosen {
@@ -57,7 +62,7 @@ impl Arguments {
                     true => checks::examine(&one.config).await,
                     false => checks::examine_with(&one.config, &|found| print(&line(found))).await,
                 };
-                examined.push((one, findings.iter().map(line).collect::<Vec<_>>()));
+                examined.push((Some(one.name), findings.iter().map(line).collect::<Vec<_>>()));
             }
             let failures = examined.iter().flat_map(|(_, lines)| lines).filter(|line| line.1 == Verdict::Failed);
             let mut failed = failures.count();
@@ -69,6 +74,9 @@ impl Arguments {
                 failed += usize::from(line.1 == Verdict::Failed);
                 if !self.json {
                     print(&line);
+                }
+                if examined.is_empty() {
+                    examined.push((None, Vec::new()));
                 }
                 // Every connector of a member depends on it.
                 examined.iter_mut().for_each(|(_, lines)| lines.push(line.clone()));
@@ -93,7 +101,7 @@ async fn check_arbiter(url: &str, name: &str) -> Result<String> {
         table.check_privileges().await?;
         Ok(match row {
             Some(_) => format!("the row of {name} can be read and written; `pillion cluster status` shows the members"),
-            None => format!("{name} has no row yet; the first member creates it"),
+            None => format!("{name} has no row; the first member creates it, or running members restore it"),
         })
     };
     tokio::time::timeout(ARBITER_TIMEOUT, checking).await.ok().context("the database in --cluster does not respond")?
@@ -103,12 +111,12 @@ fn line(found: &Finding) -> Line {
     (found.check.name(), found.verdict, found.message.clone())
 }
 
-fn document(examined: &[(Chosen, Vec<Line>)]) -> serde_json::Value {
+fn document(examined: &[(Option<String>, Vec<Line>)]) -> serde_json::Value {
     let finding =
         |(check, verdict, message): &Line| json!({ "check": check, "result": verdict.to_string(), "message": message });
-    let one = |(chosen, lines): &(Chosen, Vec<Line>)| {
+    let one = |(name, lines): &(Option<String>, Vec<Line>)| {
         json!({
-            "connector": chosen.name,
+            "connector": name,
             "ready": lines.iter().all(|(_, verdict, _)| *verdict < Verdict::Skipped),
             "checks": lines.iter().map(finding).collect::<Vec<_>>(),
         })

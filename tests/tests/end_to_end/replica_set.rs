@@ -56,6 +56,10 @@ impl Set {
     }
 
     async fn start(&mut self, id: usize) -> Result<()> {
+        self.start_member(id, &[]).await
+    }
+
+    async fn start_member(&mut self, id: usize, more_flags: &[String]) -> Result<()> {
         let flags = [
             format!("--cluster={}", self.postgres.url()),
             format!("--set=cluster.listener={}", self.nodes[id].peer_listener.address()),
@@ -63,7 +67,7 @@ impl Set {
             "--set=cluster.session.timeout.ms=6000".to_owned(),
             "--set=replica.lag.time.max.ms=6000".to_owned(),
         ];
-        self.start_with(id, &flags).await
+        self.start_with(id, &[&flags, more_flags].concat()).await
     }
 
     /// Ends a node's process by `ending`.
@@ -224,5 +228,53 @@ async fn operate(set: &mut Set) -> Result<()> {
 async fn an_operator_replaces_a_member_repairs_the_row_and_forces_an_election() -> Result<()> {
     let mut set = Set::new().await?;
     let outcome = operate(&mut set).await;
+    set.finish(outcome).await
+}
+
+async fn restore(set: &mut Set) -> Result<()> {
+    let (_, stdout, stderr) = output(&["doctor", "--json", "--cluster", &set.postgres.url()]).await?;
+    ensure!(stdout.contains(r#""ready":true"#) && stdout.contains("has no row"), "{stdout}{stderr}");
+    set.start(0).await?;
+    set.leader().await?;
+    let client = set.postgres.connect().await?;
+    client.batch_execute("CREATE TEMP TABLE dump AS TABLE pillion_replica_sets").await?;
+    for (step, expected) in [
+        ("DROP TABLE pillion_replica_sets", "wait for a restore to create"),
+        ("CREATE TABLE pillion_replica_sets (LIKE dump)", "wait for a restore to finish"),
+        (
+            "INSERT INTO pillion_replica_sets TABLE dump; ALTER TABLE pillion_replica_sets ADD PRIMARY KEY (name)",
+            r#""arbiterProblem":null"#,
+        ),
+    ] {
+        client.batch_execute(step).await?;
+        set.until_response_has(0, "/api/replica-set", expected).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn doctor_checks_the_database_and_a_member_waits_for_each_step_of_its_restore() -> Result<()> {
+    let mut set = Set::new().await?;
+    let outcome = restore(&mut set).await;
+    set.finish(outcome).await
+}
+
+async fn link_to_leader(set: &mut Set) -> Result<()> {
+    for (id, host) in [(0, "localhost"), (1, "127.0.0.1")] {
+        let settings = [
+            &format!("advertised.listeners=PLAINTEXT://{host}:{}", set.nodes[id].listener.address().port()),
+            "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+            "ui.login=false",
+        ];
+        set.start_member(id, &settings.map(|setting| format!("--set={setting}"))).await?;
+        set.leader().await?;
+    }
+    set.until_response_has(1, "/api/messages?topic=orders", r#""leaderHost":"localhost""#).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_secured_followers_console_names_the_leaders_host() -> Result<()> {
+    let mut set = Set::new().await?;
+    let outcome = link_to_leader(&mut set).await;
     set.finish(outcome).await
 }
