@@ -6,4 +6,5 @@
 mod backups;
 mod behind_the_slot;
 mod releases;
+mod replica_sets;
 mod scene;

@@ -30,7 +30,7 @@ fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/recovery/releases")
 }
 
-fn run(command: &mut Command) -> Result<()> {
+pub(crate) fn run(command: &mut Command) -> Result<()> {
     let status = command.status().with_context(|| format!("{command:?}"))?;
     ensure!(status.success(), "{command:?}: {status}");
     Ok(())
@@ -175,7 +175,7 @@ async fn same(broker: &Broker, expected: &Path) -> Result<()> {
 }
 
 /// Whether two documents are equal, apart from fields that were added since the release.
-fn includes(current: &Value, released: &Value) -> bool {
+pub(crate) fn includes(current: &Value, released: &Value) -> bool {
     match (current, released) {
         (Value::Object(current), Value::Object(released)) => {
             released.iter().all(|(key, value)| current.get(key).is_some_and(|own| includes(own, value)))

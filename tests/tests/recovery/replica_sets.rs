@@ -1,0 +1,183 @@
+//! Replica sets of earlier releases, started by this build: `make test-upgrade`.
+//!
+//! replica_sets/VERSION.tar.gz holds the directories of three members that were killed, their settings and their row. They have
+//! users, ACLs, a quota, a consumer group, a share group and a table connector's progress. `write_replica_set.py` writes it.
+
+use std::fs;
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use pillion_test_postgres::{HeldPort, Server};
+use pillion_tests::program::{self, Program};
+use pillion_tests::waiting::{PATIENCE, wait_for};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use super::releases::{includes, run};
+use super::scene::{pillion, verify};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_replica_sets_of_earlier_releases_resume_with_everything_they_stored() -> Result<()> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/recovery/replica_sets");
+    let archives = fs::read_dir(&folder)?.collect::<std::io::Result<Vec<_>>>()?;
+    ensure!(!archives.is_empty(), "no replica set is kept in {}", folder.display());
+    for archive in archives {
+        let mut set = Set::unpack(&archive.path()).await?;
+        let outcome = resumes(&mut set).await;
+        let logs: Vec<_> = set.members.iter().map(Program::log).collect();
+        outcome.with_context(|| format!("{}\n{}", archive.path().display(), logs.join("\n\n")))?;
+    }
+    Ok(())
+}
+
+async fn resumes(set: &mut Set) -> Result<()> {
+    // The second start reads what this build has recovered and written.
+    for start in ["the first start", "the second start"] {
+        set.start().await.context(start)?;
+        is_unchanged(set).await.context(start)?;
+        set.stop().await.context(start)?;
+    }
+    set.start().await?;
+    let rest = set.run("alice", "consume orders --group readers --count 2").await?;
+    ensure!(rest == "5\n6\n", "the consumer group resumed with {rest}");
+    let denied = set.run("alice", "topic delete orders").await.err().context("alice deleted a topic")?;
+    ensure!(denied.to_string().contains("authoriz"), "{denied}");
+    let rest = set.run("admin", "consume orders --share-group workers --count 4").await?;
+    ensure!(rest == "3\n4\n5\n6\n", "the share group resumed with {rest}");
+
+    // A connector that had lost its progress would stop, or publish a snapshot again.
+    set.postgres.connect_to("shop").await?.batch_execute("INSERT INTO customers VALUES (3, 'new')").await?;
+    let changes = set.run("admin", "consume pillion.public.customers --read-committed --count 3").await?;
+    let third: Value = serde_json::from_str(changes.lines().last().context("no change")?)?;
+    ensure!(third["payload"]["op"] == "c" && third["payload"]["after"]["id"] == 3, "{}", third["payload"]);
+    set.stop().await
+}
+
+async fn is_unchanged(set: &Set) -> Result<()> {
+    let parse = |text: &str| -> Result<Value> {
+        let mut lines: Value = text.lines().map(serde_json::from_str::<Value>).collect::<Result<_, _>>()?;
+        // Any member may have been elected.
+        if let Some(coordinator) = lines.pointer_mut("/0/0/coordinator") {
+            coordinator.take();
+        }
+        Ok(lines)
+    };
+    for (command, released) in read_json(set.files.path(), "expected.json")?.as_object().context("no commands")? {
+        let current = set.run("admin", command).await?;
+        let released = released.as_str().context("no output")?;
+        ensure!(includes(&parse(&current)?, &parse(released)?), "{command} printed {current} instead of {released}");
+    }
+    Ok(())
+}
+
+/// An archive's members, on new addresses.
+struct Set {
+    files: TempDir,
+    postgres: Server,
+    /// Each member's client and peer port.
+    ports: Vec<(HeldPort, HeldPort)>,
+    members: Vec<Program>,
+}
+
+impl Set {
+    async fn unpack(archive: &Path) -> Result<Self> {
+        let files = tempfile::tempdir()?;
+        run(Command::new("tar").args(["--no-same-owner", "-xzf"]).arg(archive).arg("-C").arg(files.path()))?;
+        let postgres = recreate_database(files.path()).await?;
+        let ports = (0..3).map(|_| Ok((HeldPort::any()?, HeldPort::any()?))).collect::<Result<_>>()?;
+        Ok(Self { files, postgres, ports, members: Vec::new() })
+    }
+
+    async fn start(&mut self) -> Result<()> {
+        let url = shop_url(&self.postgres);
+        for (node, (client, peer)) in self.ports.iter().enumerate() {
+            let mut command = program::command("pillion")?;
+            command.current_dir(self.files.path());
+            command.args(["run", "--config=member.toml", "--cluster", &url, "--postgres", &url]);
+            command.args([format!("--data-dir=node{node}"), format!("--set=node.id={node}")]);
+            command.arg(format!("--listener=SASL_PLAINTEXT://{}", client.address()));
+            command.arg(format!("--set=cluster.listener={}", peer.address()));
+            self.members.push(Program::start_silent("pillion run", command)?);
+        }
+        wait_for("a leader and three members in sync", || async {
+            let (_, printed, _) = pillion("", &["cluster", "status", "--json", "--cluster", &url], "").await?;
+            let status: Value = serde_json::from_str(&printed).unwrap_or_default();
+            let members = status["members"].as_array().into_iter().flatten();
+            let in_sync = members.filter(|member| member["isInSync"] == true && member["isSilent"] == false);
+            Ok((status["role"] == "leader" && in_sync.count() == 3).then_some(()))
+        })
+        .await
+    }
+
+    async fn stop(&mut self) -> Result<()> {
+        for member in &mut self.members {
+            member.terminate().await?;
+        }
+        for node in 0..3 {
+            let (is_valid, report) = verify(&self.files.path().join(format!("node{node}"))).await?;
+            ensure!(is_valid, "{report}");
+        }
+        self.members.clear();
+        Ok(())
+    }
+
+    /// Runs a command that must succeed, and returns its output.
+    async fn run(&self, user: &str, line: &str) -> Result<String> {
+        let login = format!("--command-config={}/{user}.properties", self.files.path().display());
+        let arguments: Vec<_> = line.split(' ').chain([login.as_str()]).collect();
+        let bootstrap = self.ports[0].0.address().to_string();
+        let outcome = tokio::time::timeout(PATIENCE, pillion(&bootstrap, &arguments, ""));
+        let (code, stdout, stderr) = outcome.await.with_context(|| format!("pillion {line}"))??;
+        ensure!(code == Some(0), "pillion {line}: {stderr}");
+        Ok(stdout)
+    }
+}
+
+/// Starts a server that the members and their connector cannot tell from their own, which is too large to keep. It has the
+/// same system identifier, OIDs, slot position and row.
+async fn recreate_database(files: &Path) -> Result<Server> {
+    let (kept, mut postgres) = (read_json(files, "database.json")?, Server::start().await?);
+    postgres.stop().await?;
+    // The identifier is the control file's first field. `pg_resetwal --force` corrects the checksum.
+    let control = fs::OpenOptions::new().write(true).open(postgres.data().join("global/pg_control"))?;
+    control.write_all_at(&kept["system"].as_u64().context("no system identifier")?.to_ne_bytes(), 0)?;
+    let mut reset = Command::new(postgres.binaries().join("pg_resetwal"));
+    reset.uid(control.metadata()?.uid()).current_dir(postgres.data());
+    run(reset.args(["--force", &format!("--next-oid={}", kept["databaseOid"]), "."]))?;
+    postgres.restart().await?;
+    postgres.connect().await?.batch_execute("CREATE DATABASE shop").await?;
+    let client = postgres.connect_to("shop").await?;
+    client.batch_execute(&fs::read_to_string(files.join("schema.sql"))?).await?;
+    let table: u32 = client.query_one("SELECT 'customers'::regclass::oid", &[]).await?.get(0);
+    ensure!(kept["tableOid"] == table, "the table has the OID {table} instead of {}", kept["tableOid"]);
+
+    let (config, url) = (format!("--config={}/member.toml", files.display()), shop_url(&postgres));
+    let (code, stdout, stderr) = pillion("", &["cdc", "init", "--apply", &config, "--postgres", &url], "").await?;
+    ensure!(code == Some(0), "{stdout}{stderr}");
+    let skip = "SELECT pg_logical_emit_message(false, 'skip', '') IS NULL OR pg_switch_wal() > $1::text::pg_lsn";
+    wait_for("the WAL to pass the connector's progress", || async {
+        Ok(client.query_one(skip, &[&kept["slotLsn"].as_str()]).await?.get::<_, bool>(0).then_some(()))
+    })
+    .await?;
+    let advance = "SELECT pg_replication_slot_advance(slot_name, $1::text::pg_lsn) FROM pg_replication_slots";
+    client.execute(advance, &[&kept["slotLsn"].as_str()]).await?;
+
+    let create = "CREATE TABLE pillion_replica_sets (name text PRIMARY KEY, version int8 NOT NULL,
+        system_id int8 NOT NULL, timeline int8 NOT NULL, document text NOT NULL)";
+    client.batch_execute(create).await?;
+    let insert = "INSERT INTO pillion_replica_sets
+        SELECT * FROM json_populate_record(NULL::pillion_replica_sets, $1::text::json)";
+    client.execute(insert, &[&kept["row"].to_string()]).await?;
+    Ok(postgres)
+}
+
+fn shop_url(postgres: &Server) -> String {
+    format!("postgresql://postgres@127.0.0.1:{}/shop", postgres.port())
+}
+
+fn read_json(folder: &Path, name: &str) -> Result<Value> {
+    Ok(serde_json::from_str(&fs::read_to_string(folder.join(name))?)?)
+}
