@@ -8,7 +8,7 @@ with = tests/peers/with.sh $(1) --
 with-if-asked = $(if $(filter-out 0 no false,$(PEERS)),$(call with,$(1)))
 
 .DEFAULT_GOAL := help
-.PHONY: help demo build test test-needs test-portable lint lint-text soak format bench bench-compare bench-cdc bench-capture bench-tracing backlog build-bench kubernetes simulate simulate-replicas replica-faults fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances schema-registry mirror bench-features bench-replicas
+.PHONY: help demo build test test-needs test-portable lint lint-text soak format bench bench-compare bench-cdc bench-capture bench-tracing backlog build-bench kubernetes kubernetes-updates simulate simulate-replicas replica-faults fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances schema-registry mirror bench-features bench-replicas
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:[^#]*## /\t/' | expand -t 18
@@ -104,10 +104,10 @@ simulate-replicas: ## Search the replica set's state machine at larger bounds, a
 	PILLION_SEED=$(SEED) PILLION_RUNS=$(RUNS) $(CARGO) test --release --package pillion-broker --lib -- --ignored --nocapture \
 		--test-threads=1 membership::
 
-replica-faults: test-needs ## Check a replica set's clients for anomalies under kills, partitions, wiped disks and failovers; needs root; FAULTS=1000, SEED=n, JOBS=2
+replica-faults: test-needs ## Check a replica set's clients for anomalies under kills, partitions, damaged disks and failovers; needs root; FAULTS=1000, SEED=n, JOBS=2; BEFORE=program upgrades from it first
 	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
 	python3 tests/replicas/run.py $(or $(PILLION),$(BUILD)/release/pillion) --faults $(or $(FAULTS),1000) --jobs $(or $(JOBS),2) \
-		$(if $(SEED),--seed $(SEED)) $(REPLICA_FAULTS_FLAGS)
+		$(if $(SEED),--seed $(SEED)) $(if $(BEFORE),--before $(BEFORE)) $(REPLICA_FAULTS_FLAGS)
 
 test-portable: ## Run the broker's tests with the macOS replacements for Linux-only system calls
 	$(CARGO) test --package pillion-broker --features portable
@@ -130,13 +130,15 @@ outbox-examples: ## Run every example of docs/outbox.md, including those that fe
 	$(CARGO) test --package pillion-tests --test end_to_end -- --include-ignored \
 		outbox_examples::$(if $(ONLY),an_outbox_in_$(ONLY))
 
-test-upgrade: ## Start this build on the data directories of earlier releases
+test-upgrade: ## Start this build on the data directories and replica sets of earlier releases
 	$(CARGO) build --package pillion
 	$(CARGO) test --package pillion-tests --test recovery -- releases
 
-release-data: ## Write this release's data directory for upgrade tests; run it once, before tagging
+release-data: ## Write this release's data directory and replica set for upgrade tests; run it once, before tagging
 	$(CARGO) build --package pillion
 	$(CARGO) test --package pillion-tests --test recovery -- --ignored --nocapture writes_the_directory
+	python3 tests/tests/recovery/write_replica_set.py $(BUILD)/debug/pillion \
+		tests/tests/recovery/replica_sets/$$($(CARGO) pkgid --package pillion | sed 's/.*[#@]//').tar.gz
 
 chaos-cdc: ## Randomly kill, stop, pause and disconnect the connector, broker and PostgreSQL; MINUTES=5, SEED=n; PEERS=1 adds Apache Kafka
 	$(CARGO) build --package pillion --package pillion-tests --bins
@@ -218,6 +220,9 @@ newcomer: ## Follow the README to a first event and time each step; PILLION=prog
 
 kubernetes: ## Lint the Helm chart, and validate it and deploy/kubernetes against the Kubernetes schema; needs helm and a Python package index
 	bash tests/kubernetes/validate.sh
+
+kubernetes-updates: ## Update the Helm chart under Kubernetes' StatefulSet controller; needs helm, kubectl, etcd and Kubernetes' servers; BEFORE=earlier chart
+	python3 tests/kubernetes/updates.py $(BEFORE)
 
 suites: ## Run other projects' test suites against target/debug/pillion (or PILLION=…); ONLY="rdkafka …"; JOBS=n at a time; REPLICAS=1 runs them against a replica set, ON_KAFKA=1 against Apache Kafka
 	@test -n "$(PILLION)$(filter-out 0 no false,$(ON_KAFKA))" || $(CARGO) build --package pillion

@@ -22,6 +22,7 @@ from replica_set import Member, ReplicaSet
 from workload import Workload
 
 Fault = Iterator[str]
+STOPS = [Member.kill, Member.terminate]
 
 PROCESS_FAULTS = ["kill", "kill_all", "terminate", "pause"]
 DISK_FAULTS = ["wipe", "flip_running", "flip_stopped", "flip_after_crash", "restore", "restore_after_crash"]
@@ -108,11 +109,15 @@ class Nemesis:
         (member, found), self._damaged = self._damaged, None
         others = [other.data for other in self._set.members if other is not member]
         self._set.wait_until_healthy(self._options.deadline)
-        if found.segment is None and any(one.kind == "flip_running" for one in self._recent):
-            # A member reads most small files only at its start. Their damage must not wait for another member's.
-            self._chance.choice((member.kill, member.terminate))()
-            member.start()
-            self._set.wait_until_healthy(self._options.deadline)
+        # A member scans its batches once a minute and after a start, and reads most small files only at a start.
+        is_left_to_scan, stop = self._chance.random() < self._options.unhurried, self._chance.choice(STOPS)
+        if self._recent[0].kind == "flip_running":
+            if found.segment is None or (found.remains() and not is_left_to_scan):
+                stop(member)
+                member.start()
+                self._set.wait_until_healthy(self._options.deadline)
+            else:
+                self.counts["flips left to a running member"] += 1
 
         def is_healed() -> bool:
             member.restart_if_crashed()
@@ -190,7 +195,7 @@ class Nemesis:
 
     def _damage_stopped(self, change: Callable[[Member], damage.Damage]) -> Fault:
         member = self._victim()
-        self._chance.choice((member.kill, member.terminate))()
+        self._chance.choice(STOPS)(member)
         yield from self._while_stopped(member, detail=self._damage(member, change))
         member.start()
 

@@ -42,6 +42,7 @@ def parse_options() -> argparse.Namespace:
     add("--jobs", type=int, default=1, help="the number of runs at a time")
     add("--kinds", nargs="+", choices=KINDS, default=KINDS, metavar="KIND", help="the kinds of fault")
     add("--targets", nargs="+", choices=TARGETS, default=TARGETS, help="the data in which bits are flipped")
+    add("--unhurried", type=float, default=0.1, help="the share of flip_running faults that no restart helps to find")
     add("--directory", default="/var/tmp", help="the directory for the runs' data, which must not be in memory")
     add("--session-ms", type=int, default=600, help="the members' session timeout, which scales the faults' durations")
     add("--client-timeout-ms", type=int, default=2000, help="the clients' request timeout")
@@ -51,7 +52,9 @@ def parse_options() -> argparse.Namespace:
     return parser.parse_args()
 
 
-def run_privately(options: argparse.Namespace, index: int, outcomes: list[switchovers.Switchover]) -> Counter[str] | None:
+def run_privately(
+    options: argparse.Namespace, index: int, outcomes: list[switchovers.Switchover]
+) -> Counter[str] | None:
     """Returns the counts of one run, or None if it failed. Its switchovers are added to `outcomes`."""
     seed, faults = options.seed + index, min(options.faults_per_run, options.faults - index * options.faults_per_run)
     folder = tempfile.mkdtemp(prefix=f"pillion-replicas-{seed}-", dir=options.directory)

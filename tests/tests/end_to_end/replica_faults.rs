@@ -12,7 +12,9 @@ async fn as_root_the_clients_of_a_replica_set_see_no_anomaly_under_faults() -> R
     let mut command = Command::new("python3");
     command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("replicas/run.py")).arg(program::path("pillion")?);
     // The timeouts are long enough for a debug build on a busy machine.
-    command.args(["--faults=14", "--seed=1", "--session-ms=1000", "--client-timeout-ms=10000", "--deadline=300"]);
+    command.args(["--faults=20", "--seed=1", "--session-ms=1000", "--client-timeout-ms=10000", "--deadline=300"]);
+    // The periodic scan could take a minute to find a flipped bit.
+    command.arg("--unhurried=0");
     let output = command.kill_on_drop(true).output().await?;
     let report = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{report}");
