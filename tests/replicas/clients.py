@@ -172,7 +172,8 @@ def read(protocol: str, name: str, log: Log) -> None:
                 continue
             if error := message.error():
                 log("failed" if error.fatal() else "error", error)
-                if is_corrupt(message):
+                # librdkafka never starts the partitions of an assignment whose offsets it has failed to fetch.
+                if is_corrupt(message) or "Failed to fetch committed offsets" in error.str():
                     consumer.close()
                     consumer = subscribe()
                 continue

@@ -65,8 +65,12 @@ def logs(directory: Path) -> list[Path]:
 def last_batch_offset(log: Path) -> int:
     for segment in sorted(log.glob("*.log"), reverse=True):
         if found := list(read_batches(segment)):
-            return int.from_bytes(found[-1][:8], "big")
+            return base_offset(found[-1])
     return -1
+
+
+def base_offset(batch: bytes) -> int:
+    return int.from_bytes(batch[:8], "big")
 
 
 def batches(log: Path) -> bytes:

@@ -4,9 +4,10 @@ import random
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import pairwise
 from pathlib import Path
 
-from comparison import logs, read_batches
+from comparison import base_offset, logs, read_batches
 from harness import wait_for
 
 CATALOGUE = "__pillion_catalogue-0"
@@ -35,11 +36,13 @@ class Damage:
             return True
 
 
-def flip(data: Path, target: str, chance: random.Random) -> Damage:
+def flip(data: Path, target: str, consumed: dict[str, int], chance: random.Random) -> Damage:
+    """`consumed` has the offset below which no client reads again, for each log that clients read."""
+
     def attempt() -> Damage | None:
         # A running member deletes files, and a stopped one may have none of the chosen kind.
         with suppress(FileNotFoundError, IndexError):
-            return flip_small_file(data, chance) if target == "metadata" else flip_batch(data, target, chance)
+            return flip_small_file(data, chance) if target == "metadata" else flip_batch(data, target, consumed, chance)
         return None
 
     return wait_for(f"{target} to damage in {data.name}", attempt, 10, pause=0)
@@ -54,20 +57,22 @@ def flip_small_file(data: Path, chance: random.Random) -> Damage:
     return Damage(f"{path.relative_to(data)} byte {position} mask {mask}")
 
 
-def flip_batch(data: Path, target: str, chance: random.Random) -> Damage:
+def flip_batch(data: Path, target: str, consumed: dict[str, int], chance: random.Random) -> Damage:
     log = chance.choice([log for log in logs(data) if (log.name == CATALOGUE) == (target == "catalogue")])
     batches = list(located_batches(log))
+    is_header = target == "header" or (target == "catalogue" and chance.random() < 0.5)
+    field = chance.choice(list(HEADER_FIELDS)) if is_header else "checksummed part"
+    if is_header and log.name in consumed:
+        # A client cannot notice a wrong offset or epoch, and would store it as its position.
+        batches = [one for one, following in pairwise(batches) if base_offset(following[2]) <= consumed[log.name]]
     # Recovery treats a log's tail differently from what a checkpoint covers.
     segment, start, batch = chance.choice(chance.choice((batches, batches[-5:])))
-    fields = {"checksummed part": range(CHECKSUM, len(batch))}
-    if target == "header" or (target == "catalogue" and chance.random() < 0.5):
-        fields = HEADER_FIELDS
-    field = chance.choice(list(fields))
+    positions = HEADER_FIELDS.get(field, range(CHECKSUM, len(batch)))
     # The last byte of a number gives a plausible value.
-    index, mask = chance.choice((chance.choice(fields[field]), fields[field][-1])), 1 << chance.randrange(8)
+    index, mask = chance.choice((chance.choice(positions), positions[-1])), 1 << chance.randrange(8)
     write_flipped(segment, start + index, mask)
     place = f"{segment.relative_to(data)} byte {start + index} mask {mask}"
-    description = f"{place}, the {field} of the batch at offset {int.from_bytes(batch[:8], 'big')}"
+    description = f"{place}, the {field} of the batch at offset {base_offset(batch)}"
     return Damage(description, segment, batch[:index] + bytes([batch[index] ^ mask]) + batch[index + 1 :])
 
 

@@ -183,7 +183,7 @@ class Nemesis:
         target = self._chance.choice(self._options.targets)
         self.counts[f"flips in {target}"] += 1
         # The number of choices depends on the files, and must not change the schedule.
-        return damage.flip(member.data, target, random.Random(self._chance.random()))
+        return damage.flip(member.data, target, self._workload.consumed(), random.Random(self._chance.random()))
 
     def _restore(self, member: Member) -> damage.Damage:
         member.restore_copy()

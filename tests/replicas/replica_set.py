@@ -110,6 +110,9 @@ class ReplicaSet:
     def __init__(self, pillion: str, folder: Path, settings: list[str]) -> None:
         self.pillion, self.folder, self.network = pillion, folder, Network()
         self.database, self.clients = Database(self.network, folder), self.network.add("clients")
+        # The kernel would otherwise deliver a request after its client has timed out and closed the connection. Such an
+        # EndTxn ends the producer's next transaction, unless it uses KIP-890's epochs, which librdkafka does not.
+        run(self.clients.command("tee", "/proc/sys/net/ipv4/tcp_orphan_retries"), text="1")
         command = [pillion, "run", f"--cluster={self.database.url}", f"--postgres={self.database.url}", "--auto-init"]
         command += [f"--set={setting}" for setting in (*(f"{k}={v}" for k, v in SETTINGS.items()), *settings)]
         self.members = [Member(node, self.network.add(f"node{node}"), folder, command) for node in (1, 2, 3)]

@@ -2,7 +2,7 @@
 
 import json
 import subprocess
-from itertools import islice
+from itertools import islice, product
 from pathlib import Path
 
 from checker import COPIERS, OUTBOX_TOPICS, PRODUCERS, READERS, WORKLOADS, Record, Topics
@@ -70,6 +70,19 @@ class Workload:
 
         wait_for("the outbox to resume", is_read, self._seconds, pause=0.1)
 
+    def consumed(self) -> dict[str, int]:
+        """The lowest offset that a consumer has committed, for the log of each partition."""
+        ends, lowest = self._committed_offsets(), {}
+        for topic, index in product(TOPICS, range(3)):
+            consumers = READERS + COPIERS if topic == "source" else READERS
+            lowest[f"{topic}-{index}"] = min(ends.get((name, (topic, index)), 0) for name in consumers)
+        return lowest
+
+    def _committed_offsets(self) -> dict[tuple[str, Partition], int]:
+        self._history.refresh()
+        events = (event for event in self._history.events if event.kind in ("offset", "fetched"))
+        return {(event.client, event.partition): event.offset for event in events}
+
     def drain(self) -> None:
         """Stops writing, and waits until everything has been published, copied and read."""
         (self._set.folder / "drain").touch()
@@ -80,13 +93,8 @@ class Workload:
             raise Failed(f"{failure}: {', '.join(self._unfinished())}") from None
 
     def _unfinished(self) -> list[str]:
-        self._history.refresh()
+        ends = self._committed_offsets()
         done = {event.client for event in self._history.events if event.kind == "done"}
-        ends: dict[tuple[str, Partition], int] = {
-            (event.client, event.partition): event.offset
-            for event in self._history.events
-            if event.kind in ("offset", "fetched")
-        }
         # Reading the topics is slow, so it waits until the consumers have caught up with the producers.
         acked = {event.partition: event.offset for event in self._history.events if event.kind == "ack"}
         unfinished = {*PRODUCERS} - done
