@@ -41,6 +41,8 @@ async fn markers_are_not_counted_as_appended_records() {
     let scene = transactional(3, 0).await;
     assert!(scene.get("/metrics").await.body.contains("pillion_topic_appended_records_total{topic=\"orders\"} 3\n"));
     assert_eq!(scene.get("/api/overview").await.json()["broker"]["producedRecords"], 3);
+    let counted = scene.get("/api/overview").await.json()["broker"].take();
+    assert!(counted["damagedPartitions"] == 0 && counted["healedRanges"] == 0, "{counted}");
     scene.stop().await;
 }
 
