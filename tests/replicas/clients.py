@@ -125,8 +125,9 @@ def copy(name: str, log: Log) -> None:
                 producer.produce("copies", VALUE, key, message.offset() % PARTITIONS)
             ends = {message.partition(): message.offset() + 1 for message in messages}
             offsets = [TopicPartition("source", *end) for end in ends.items()]
-            send_offsets(producer, offsets, consumer.consumer_group_metadata())
+            # The process can crash if a producer that was replaced is fenced with records in flight.
             producer.flush()
+            send_offsets(producer, offsets, consumer.consumer_group_metadata())
             # Faults should find transactions open.
             time.sleep(0.05)
             if transaction % 23 == 0:
