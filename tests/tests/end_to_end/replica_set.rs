@@ -204,15 +204,16 @@ async fn operate(set: &mut Set) -> Result<()> {
     set.nodes[follower].data = tempfile::tempdir()?;
     set.start(follower).await?;
 
-    // The row is rolled back while a member is down, so the set cannot repair it by itself.
+    // The table is lost while a member is down, and the members wait for a restore that does not come.
     let stale = (set.leader().await? + 1) % 3;
     set.end(stale, Program::terminate).await?;
     let leader = set.leader().await?;
     set.command("repair", "no repair is needed").await?;
-    let rollback = "UPDATE pillion_replica_sets SET version = version - 1";
-    set.postgres.connect().await?.batch_execute(rollback).await?;
-    set.until_response_has(leader, "/api/replica-set", "pillion cluster repair").await?;
-    set.command("repair", "repaired").await?;
+    set.postgres.connect().await?.batch_execute("DROP SCHEMA public CASCADE; CREATE SCHEMA public").await?;
+    set.until_response_has(leader, "/api/replica-set", "wait for a restore").await?;
+    // Once the command has created the table, the members may repair the row first.
+    set.command("repair", "repair").await?;
+    set.until_response_has(leader, "/api/replica-set", r#""arbiterProblem":null"#).await?;
 
     // Every in-sync member is lost.
     set.leader().await?;
