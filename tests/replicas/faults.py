@@ -117,7 +117,7 @@ class Nemesis:
                 member.start()
                 self._set.wait_until_healthy(self._options.deadline)
             else:
-                self.counts["flips left to a running member"] += 1
+                self.counts["flips that no restart helped to find"] += 1
 
         def is_healed() -> bool:
             member.restart_if_crashed()

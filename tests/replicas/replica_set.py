@@ -76,7 +76,11 @@ class Member:
         threads = Path(f"/proc/{self._program.process.pid}/task")
 
         def has_stopped() -> bool:
-            return all(path.read_text().rpartition(")")[2].split()[0] in "TZ" for path in threads.glob("*/stat"))
+            try:
+                return all(path.read_text().rpartition(")")[2].split()[0] in "TZ" for path in threads.glob("*/stat"))
+            except OSError:
+                # A thread has just ended.
+                return False
 
         wait_for(f"{self.host.name} to stop", has_stopped, pause=0.005)
         run(["cp", "--archive", self.data, self.older_copy])
