@@ -2,6 +2,7 @@
 
 pub(crate) mod data_directory;
 pub(crate) mod decompression;
+pub(crate) mod discarded;
 pub(crate) mod disk;
 pub(crate) mod journal;
 pub(crate) mod log;

@@ -21,6 +21,7 @@ mod own_broker;
 mod reloading;
 mod sidecar;
 mod signals;
+mod source_checks;
 mod trace_view;
 
 use std::io;

@@ -29,7 +29,7 @@ use crate::arbiter::PostgresArbiter;
 use crate::config::redaction::escaped;
 use crate::config::{self, Configuration, NamedConnector};
 use crate::reloading::{Reloading, Reread};
-use crate::{initial_topics, own_broker};
+use crate::{initial_topics, own_broker, source_checks};
 
 /// Spans of this target are there for the log's lines only and are not exported: they last as long as the process.
 const LOG_CONTEXT: &str = "log_context";
@@ -72,6 +72,7 @@ struct Connectors {
     watched: Watched,
     /// The set whose leadership they wait for, if this process is a member of one.
     replica_set: Option<ReplicaSet>,
+    _source_checks: Option<AbortOnDropHandle<()>>,
 }
 
 impl Sidecar {
@@ -110,7 +111,11 @@ impl Sidecar {
             tracing::info!(listener = name, %address, "broker is listening");
         }
         let replica_set = broker.as_ref().and_then(RunningBroker::replica_set);
-        let connectors = Connectors { watched: watched.clone(), replica_set, ..Connectors::default() };
+        let named = configuration.named_connectors.iter().map(|named| &named.config);
+        let sources = configuration.connector.iter().chain(named).map(|it| (it.postgres.clone(), it.status.clone()));
+        let check = |set| AbortOnDropHandle::new(tokio::spawn(source_checks::run(set, sources.collect())));
+        let _source_checks = replica_set.clone().map(check);
+        let connectors = Connectors { watched: watched.clone(), replica_set, _source_checks, ..Connectors::default() };
         let topic_creation =
             broker.as_ref().and_then(|broker| initial_topics::create_as_leader(broker, configuration.initial_topics));
         let mut sidecar = Self { broker, connectors, console, data_directory, topic_creation };

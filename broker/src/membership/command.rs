@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::election::Situation;
+use super::integrity::Standing;
 use super::leadership::Leadership;
 use super::row::{MEMBERS_MAX, NodeId, Row};
 use super::status::{ArbiterState, Role};
@@ -44,6 +45,18 @@ pub(crate) enum CommandError {
     IsLeader(NodeId),
     #[error("node {0} is not in sync, or cannot reach the leader or PostgreSQL. Try again when it has caught up")]
     NotInSync(NodeId),
+    #[error("node {0} lacks security settings that the leader has: {1}. Give every member the same settings")]
+    WeakerSecurity(NodeId, String),
+    #[error(
+        "the leader waits for nodes {0:?}, which may have records that it lacks. Start them. If they are lost, run \
+         `pillion cluster elect` for the leader"
+    )]
+    Recovering(Vec<NodeId>),
+    #[error(
+        "the members do not use the database in --cluster, which may be a copy of theirs, or they cannot reach it. Check \
+         --cluster, and `pillion cluster status`"
+    )]
+    OtherDatabase,
     #[error("no follower is in sync and reaches PostgreSQL. Try again when one has caught up")]
     NoSuccessor,
     #[error(
@@ -78,6 +91,10 @@ impl Command {
         use CommandError as Error;
         let (row, own) = (at.row, at.node_id());
         let not_leader = || Error::NotLeader { leader: at.leader().map(|_| row.leader) };
+        let is_more_trusted = |node_id| {
+            let standing = at.peers.condition(node_id).map(|condition| condition.standing);
+            at.standing != Standing::Verified && standing == Some(Standing::Verified)
+        };
         let refusal = match (self, leadership) {
             (Self::Repair, _) => match arbiter {
                 Current => Error::RepairNotNeeded,
@@ -92,7 +109,8 @@ impl Command {
             (Self::ElectUnclean, _) if at.peers.is_contested(&at.settings.member) => Error::Busy,
             (Self::ElectUnclean, _) if *arbiter == Current => {
                 let is_complete = at.is_member() && row.is_electable(own) && !at.has_failed;
-                return at.rivals().find(|_| !is_complete).map_or(Ok(self), |id| Err(Error::BetterCandidate(id)));
+                let better = at.rivals().find(|node_id| !is_complete || is_more_trusted(*node_id));
+                return better.map_or(Ok(self), |node_id| Err(Error::BetterCandidate(node_id)));
             }
             (Self::ElectUnclean, _) => Error::Arbiter(arbiter.to_string()),
             (_, None) => not_leader(),
@@ -106,12 +124,18 @@ impl Command {
             (Self::Switchover { to }, Some(leadership)) => match to.or_else(|| leadership.successor(at)) {
                 None => Error::NoSuccessor,
                 Some(node_id) if node_id == own => Error::AlreadyLeader(own),
+                Some(node_id) if at.is_too_weak(node_id) => {
+                    Error::WeakerSecurity(node_id, at.missing_protections(node_id).join(", "))
+                }
                 Some(node_id) if !leadership.can_succeed(at, node_id) => Error::NotInSync(node_id),
                 to => return Ok(Self::Switchover { to }),
             },
             (Self::Add { node_id }, _) if row.member(node_id).is_some() => Error::AlreadyMember(node_id),
             (Self::Add { .. }, _) if row.members.len() >= MEMBERS_MAX => Error::Full,
             (Self::Remove { node_id }, _) if node_id == own => Error::IsLeader(own),
+            (Self::Remove { .. }, Some(leadership)) if leadership.waits_for(at).is_some() => {
+                Error::Recovering(leadership.waits_for(at).into_iter().flatten().collect())
+            }
             (Self::Remove { node_id }, _) if !row.clone().remove(node_id) => Error::BelowFloor(row.floor),
             _ if *arbiter != Current => Error::Arbiter(arbiter.to_string()),
             _ => return Ok(self),

@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::event::Settings;
+use super::integrity::Standing;
 use super::peers::Peers;
-use super::row::{NodeId, Row, Stamp};
+use super::row::{DEPOSED, NodeId, Row, Stamp};
 use super::status::Leading;
 
 /// The facts at the time of one event.
@@ -15,8 +16,10 @@ pub(super) struct Situation<'a> {
     pub(super) peers: &'a Peers,
     pub(super) now_ms: u64,
     pub(super) reaches_arbiter: bool,
+    pub(super) reaches_sources: Option<bool>,
     pub(super) has_failed: bool,
     pub(super) is_leaving: bool,
+    pub(super) standing: Standing,
 }
 
 impl Situation<'_> {
@@ -47,6 +50,7 @@ impl Situation<'_> {
     pub(super) fn has_lost_leader(&self) -> bool {
         let Row { leader, epoch, .. } = *self.row;
         leader == self.node_id()
+            || self.row.leader_incarnation == DEPOSED
             || self.peers.is_unreachable(leader)
             || self.peers.status(leader).is_some_and(|status| status.row.epoch == epoch && status.leading.is_none())
     }
@@ -65,11 +69,34 @@ impl Situation<'_> {
         self.others().filter(|node_id| self.row.is_electable(*node_id) && self.peers.is_healthy(*node_id))
     }
 
-    /// Makes this member the leader of the next epoch, without the in-sync members that the floor lets it drop.
+    /// Whether a member would store this member's next row. One that has raised its fence elsewhere would not.
+    pub(super) fn shares_lineage(&self, node_id: NodeId) -> bool {
+        self.peers.status(node_id).is_none_or(|status| status.fence <= self.row.stamp.lineage)
+    }
+
+    /// The leader's security settings that a member is known to lack.
+    pub(super) fn missing_protections(&self, node_id: NodeId) -> Vec<String> {
+        let own = Some(&self.settings.protections).filter(|_| node_id == self.node_id());
+        let protections = own.or_else(|| self.peers.condition(node_id).map(|condition| &condition.protections));
+        protections.map(|it| self.row.protections.difference(it).cloned().collect()).unwrap_or_default()
+    }
+
+    /// Whether a member's security settings are weaker than the leader's, and that is not so for all members. An operator
+    /// weakens them on purpose by changing every member.
+    pub(super) fn is_too_weak(&self, node_id: NodeId) -> bool {
+        let is_weaker = |node_id| !self.missing_protections(node_id).is_empty();
+        let counts = |node_id: &NodeId| self.row.is_electable(*node_id) || !self.peers.is_lost(*node_id);
+        is_weaker(node_id) && !self.row.members.iter().map(|member| member.node_id).filter(counts).all(is_weaker)
+    }
+
+    /// Makes this member the leader of the next epoch. If it is verified, it drops the in-sync members that the floor lets
+    /// it drop. Otherwise it may need their records.
     fn elect(&self, next: &mut Row) {
         next.epoch = self.row.epoch.saturating_add(1);
         (next.leader, next.leader_incarnation) = (self.node_id(), self.settings.incarnation);
-        next.shrink(|node_id| self.peers.is_healthy(node_id));
+        if self.standing == Standing::Verified {
+            next.shrink(|node_id| self.peers.is_healthy(node_id) && self.shares_lineage(node_id));
+        }
     }
 
     /// Makes this member the leader and the only in-sync member.
@@ -78,7 +105,7 @@ impl Situation<'_> {
         if !next.has(own) {
             next.admit(own.clone());
         }
-        let is_complete = next.is_electable(own.node_id) && !self.has_failed;
+        let is_complete = next.is_electable(own.node_id) && self.standing == Standing::Verified;
         (next.in_sync, next.rebuilding, next.is_challenged) = ([own.node_id].into(), BTreeSet::new(), false);
         self.elect(next);
         if !is_complete {
@@ -99,6 +126,8 @@ pub(super) fn first_row(settings: &Settings) -> Row {
         floor: 1,
         target_floor: 1,
         size: settings.size,
+        protections: settings.protections.clone(),
+        allows_plaintext: !settings.uses_tls,
         ..Row::default()
     }
 }
@@ -130,6 +159,9 @@ impl Candidacy {
     pub(super) fn stand(&self, at: &Situation<'_>, next: &mut Row) {
         let timeout_ms = at.settings.session_timeout_ms;
         let has_waited = |since_ms: Option<u64>, wait_ms| since_ms.is_some_and(|since| at.now_ms - since >= wait_ms);
+        if at.is_too_weak(at.node_id()) {
+            return;
+        }
         let mut complete = at.others().filter(|node_id| at.row.is_electable(*node_id));
         if !at.row.is_electable(at.node_id()) {
             // This member may only be cut off. Any in-sync member that still reaches the arbiter clears the challenge.
@@ -143,11 +175,14 @@ impl Candidacy {
             return;
         }
         // A failed log disqualifies a member, unless every copy has one.
-        if at.has_failed && complete.any(|node_id| at.peers.new_failure(at.row, node_id).is_none()) {
+        let is_better = |node_id| at.peers.new_failure(at.row, node_id).is_none() && !at.is_too_weak(node_id);
+        if at.has_failed && complete.any(is_better) {
             return;
         }
+        let is_outranked = |node_id| at.peers.condition(node_id).is_some_and(|rival| rival.standing > at.standing);
         let wait_ms = match at.rivals().next() {
-            Some(_) if self.has_crashed => timeout_ms / 3,
+            Some(_) if !at.peers.all_reach(at.settings.incarnation) => 2 * timeout_ms / 3,
+            Some(_) if self.has_crashed || at.rivals().any(is_outranked) => timeout_ms / 3,
             _ if at.rivals().any(|node_id| at.row.preferred_leader == Some(node_id)) => timeout_ms / 10,
             _ => 0,
         };

@@ -6,6 +6,7 @@ use uuid::Uuid;
 
 use super::arbiter::{ArbiterError, ArbiterReading, ArbiterRow, SwapOutcome};
 use super::command::{Command, CommandError};
+use super::integrity::Standing;
 use super::row::{MEMBERS_MAX, Member, NodeId, Row, Saved, Secret};
 use super::status::Status;
 
@@ -25,6 +26,12 @@ pub(crate) struct Settings {
     pub(crate) secret: Secret,
     /// Whether the previous process stopped cleanly. If not, the others go first in the next election.
     pub(crate) stopped_cleanly: bool,
+    /// Whether the directory is a member's whose copy of the row is damaged. It then does not create a set.
+    pub(crate) has_lost_row: bool,
+    /// The security settings that restrict clients, in words.
+    pub(crate) protections: BTreeSet<String>,
+    /// Whether `cluster.security.protocol` is SSL.
+    pub(crate) uses_tls: bool,
     /// `cluster.size`. The leader's value applies.
     pub(crate) size: usize,
     /// `min.insync.replicas`. The leader's value applies.
@@ -46,7 +53,7 @@ pub(crate) enum Event {
     Tick,
     /// The result of [`Action::Read`].
     Read(Result<ArbiterReading, ArbiterError>),
-    /// The result of [`Action::Swap`].
+    /// The result of [`Action::Swap`] or [`Action::Amend`].
     Swapped(Result<SwapOutcome, ArbiterError>),
     /// [`Action::Store`] is durable.
     Stored,
@@ -58,18 +65,29 @@ pub(crate) enum Event {
     /// The state of the connected followers, once the term of `epoch` has opened its logs, also if there are none.
     ///
     /// It must be measured after every earlier action was carried out, and be the next event. It is due with every
-    /// tick, and should follow each acknowledgement at once while the leader is gated or draining.
-    Progress { epoch: i32, followers: Vec<FollowerProgress> },
+    /// tick, and should follow each acknowledgement at once while the leader is gated or draining. `is_idle`
+    /// means that no producer waits for a commit.
+    Progress { epoch: i32, is_idle: bool, followers: Vec<FollowerProgress> },
     /// The leader's term of `epoch` cannot continue, for example after a failed catalogue write. An election follows.
     Resigned { epoch: i32 },
     /// A local log is damaged, or its disk is full or stuck. The member hands over, stops fetching and does not stand.
     /// The runtime must keep every acknowledged record until [`Action::Rebuild`]. The failure is not stored, so damage
     /// that a start finds must be reported before the first tick.
     LogFailed,
-    /// The disk responds again after [`Event::LogFailed`], and no log has lost a record.
+    /// As [`Event::LogFailed`], but the member keeps fetching, because the leader's deletions free its disk.
+    DiskFull,
+    /// The disk responds again after [`Event::LogFailed`] or [`Event::DiskFull`], and no log has lost a record.
     LogRecovered,
+    /// Opening or copying the logs has removed records that this member may have acknowledged.
+    InDoubt,
+    /// This follower has every record, and every log start, that the leader of `epoch` had when it connected.
+    Verified { epoch: i32 },
+    /// The result of [`Action::Compare`]. `standing` is the donor's, or `None` if the comparison failed.
+    Compared { epoch: i32, standing: Option<Standing>, has_copied: bool },
     /// The dynamic values of [`Settings::floor`] and [`Settings::elects_uncleanly`] have changed.
     Reconfigured { floor: usize, elects_uncleanly: bool },
+    /// Whether this member can connect to its connectors' databases; `None` while nobody needs to know.
+    SourcesChecked(Option<bool>),
     /// An operator's command, which gets exactly one [`Action::Answer`] with the same `id`.
     Command { id: u64, command: Command },
     /// The process is to stop. The runtime continues as usual until [`Action::Stop`], at most one session timeout
@@ -101,24 +119,42 @@ pub(crate) struct Follower {
     pub(crate) failure: Option<u64>,
 }
 
+/// A member whose logs an elected one compares with its own.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub(crate) struct Donor {
+    pub(crate) node_id: NodeId,
+    pub(crate) address: String,
+    /// If it is not, its logs may have diverged long ago, so they only extend the local ones.
+    pub(crate) is_in_sync: bool,
+    /// The epoch of the election.
+    pub(crate) epoch: i32,
+    pub(crate) unclean_epoch: Option<i32>,
+}
+
 /// An output of the state machine.
 ///
-/// `Read`, `Swap`, `Store` and `Send` run in the background. The others take effect in order, each before the next
+/// `Read`, `Swap`, `Amend`, `Store` and `Send` run in the background. The others take effect in order, each before the next
 /// [`Event::Progress`]. Other events should continue while a term opens or closes, so that peers do not see silence.
 /// A member begins as after [`Action::Idle`].
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) enum Action {
     /// Call the arbiter. Exactly one [`Event::Read`] must follow, with an error after about one session timeout. There
-    /// is at most one `Read` or `Swap` at a time.
+    /// is at most one `Read`, `Swap` or `Amend` at a time.
     Read,
     /// Call the arbiter. Exactly one [`Event::Swapped`] must follow, likewise.
     Swap { expected_version: Option<i64>, row: ArbiterRow },
+    /// Call the arbiter. Exactly one [`Event::Swapped`] must follow, likewise.
+    Amend { stored: ArbiterRow, document: String },
     /// Replace the saved state atomically, readable only by the owner, and report [`Event::Stored`] once it is durable.
     /// A failure is fatal. There is one at a time. Before the first, the directory takes the row's cluster id.
     Store(Box<Saved>),
     /// Send the machine's current status to a peer, and report [`Event::Status`] or [`Event::Refused`]. If an exchange
     /// with that address is in progress, one more must follow it. Unanswered peers are retried by the machine.
     Send { node_id: NodeId, address: String },
+    /// After [`Action::Idle`], take each of the donor's logs that is later than the local one, by its last epoch and then
+    /// by its end offset. The donor must have stopped following earlier epochs. [`Event::Compared`] or
+    /// [`Event::Resigned`] must follow, unless another role does.
+    Compare(Donor),
     /// End an earlier leadership, or stop fetching so that no further acknowledgement leaves, and only then open a
     /// gated leader's term. Nobody may fetch until the [`Action::Await`] that follows.
     Lead { epoch: i32 },

@@ -5,11 +5,13 @@ use std::collections::BTreeSet;
 use super::command::{Command, CommandError};
 use super::election::{Candidacy, Situation, first_row};
 use super::event::{Action, Event, FollowerProgress, Refusal, Settings};
+use super::facts::Facts;
+use super::integrity::Standing;
 use super::leadership::Leadership;
-use super::peers::Peers;
-use super::register::Register;
+use super::recovery::Recovery;
+use super::register::Urgency;
 use super::row::{NodeId, Saved};
-use super::status::{ArbiterState, Role, Status, View};
+use super::status::{ArbiterState, Condition, Leading, Role, Status, View};
 
 const HEARTBEATS_PER_TIMEOUT: u64 = 6;
 const READS_PER_TIMEOUT: u64 = 3;
@@ -30,55 +32,12 @@ pub(crate) struct Machine {
     status: Option<Status>,
     heartbeat_due_ms: u64,
     unreachable_since_ms: Option<u64>,
+    repairing_since_ms: Option<u64>,
+    /// See [`View::is_reachable`].
+    is_reachable: bool,
     /// The caller's time at the last event.
     clock_ms: u64,
     has_ended: bool,
-}
-
-/// The state that events change directly.
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-struct Facts {
-    settings: Settings,
-    register: Register,
-    peers: Peers,
-    /// The time for which the process has run, without its long pauses.
-    now_ms: u64,
-    /// The identifier of the current log failure.
-    failure: Option<u64>,
-    failure_count: u64,
-    /// The earliest time for the next [`Action::Rebuild`], so that a broken disk does not keep the set busy.
-    rebuild_due_ms: u64,
-    /// The deadline of a shutdown.
-    stop_due_ms: Option<u64>,
-}
-
-impl Facts {
-    fn situation(&self) -> Option<Situation<'_>> {
-        Some(Situation {
-            settings: &self.settings,
-            row: &self.register.durable()?.row,
-            peers: &self.peers,
-            now_ms: self.now_ms,
-            reaches_arbiter: self.register.is_current(),
-            has_failed: self.failure.is_some(),
-            is_leaving: self.stop_due_ms.is_some(),
-        })
-    }
-
-    fn update_peers(&mut self) {
-        if let Some(saved) = self.register.durable() {
-            self.peers.update(&saved.row, &self.settings.member, self.now_ms, self.settings.session_timeout_ms);
-        }
-    }
-
-    fn arbiter(&self) -> ArbiterState {
-        match (self.register.state(), self.register.copies(&self.settings.member, &self.peers)) {
-            (ArbiterState::Repairing { .. }, Some((_, missing))) => {
-                ArbiterState::Repairing { missing: missing.iter().map(|member| member.node_id).collect() }
-            }
-            (state, _) => state.clone(),
-        }
-    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -92,6 +51,13 @@ impl Term {
     fn leadership(&self) -> Option<&Leadership> {
         match self {
             Self::Leader(leadership) => Some(leadership),
+            Self::Follower(_) => None,
+        }
+    }
+
+    fn recovery(&mut self) -> Option<&mut Recovery> {
+        match self {
+            Self::Leader(leadership) => leadership.recovery(),
             Self::Follower(_) => None,
         }
     }
@@ -111,19 +77,8 @@ impl Machine {
     /// `saved` is the last [`Action::Store`] of this directory. `now_ms` is the time of a monotonic clock.
     pub(crate) fn new(settings: Settings, saved: Option<Saved>, now_ms: u64) -> Self {
         let candidacy = Candidacy::new(&settings);
-        let mut facts = Facts {
-            settings,
-            register: Register::new(saved),
-            peers: Peers::default(),
-            now_ms: 0,
-            failure: None,
-            failure_count: 0,
-            rebuild_due_ms: 0,
-            stop_due_ms: None,
-        };
-        facts.update_peers();
         Self {
-            facts,
+            facts: Facts::new(settings, saved),
             term: Term::Follower(Some(Action::Idle)),
             led_epoch: None,
             candidacy,
@@ -131,6 +86,8 @@ impl Machine {
             status: None,
             heartbeat_due_ms: 0,
             unreachable_since_ms: None,
+            repairing_since_ms: None,
+            is_reachable: false,
             clock_ms: now_ms,
             has_ended: false,
         }
@@ -179,7 +136,18 @@ impl Machine {
             }
         };
         let follower = if at.is_member() { Role::Follower } else { Role::Joining };
+        let waiting_for = match own.as_ref().or(at.leader()) {
+            Some(leading) => leading.waits_for.clone().unwrap_or_default(),
+            None => at.row.electable().filter(|node_id| at.peers.is_lost(*node_id)).collect(),
+        };
+        let missing = at.row.members.iter().map(|member| (member.node_id, at.missing_protections(member.node_id)));
         View {
+            standing: at.standing,
+            has_reached_arbiter: self.facts.integrity.has_reached_arbiter(),
+            is_reachable: self.is_reachable,
+            leader_lacks_sources: at.peers.condition(at.row.leader).is_some_and(|it| it.reaches_sources == Some(false)),
+            waiting_for,
+            missing_protections: missing.filter(|(_, missing)| !missing.is_empty()).collect(),
             node_id,
             role: self.term.leadership().map_or(follower, Leadership::role),
             leader: self.serving_leader(&at),
@@ -210,17 +178,40 @@ impl Machine {
         match event {
             Event::Tick => {}
             Event::Read(result) => facts.register.read(result, &facts.settings)?,
-            Event::Swapped(result) => facts.register.swapped(result, &facts.settings.secret),
+            Event::Swapped(result) => {
+                if facts.register.swapped(result, &facts.settings.secret) {
+                    self.heartbeat_due_ms = 0;
+                }
+            }
             Event::Stored => facts.register.stored(),
             Event::Status { status, dialed } => self.hear(*status, dialed.as_deref())?,
             Event::Refused { address } => facts.peers.vacate(&address, None),
-            Event::Progress { epoch, followers } => progress = Some(followers).filter(|_| own_epoch == Some(epoch)),
+            Event::Progress { epoch, is_idle, followers } => match &mut self.term {
+                Term::Leader(leadership) if leadership.epoch() == epoch => {
+                    leadership.set_idle(is_idle);
+                    progress = Some(followers);
+                }
+                _ => {}
+            },
             Event::Resigned { epoch } if own_epoch == Some(epoch) => self.term = Term::Follower(None),
-            Event::LogFailed if facts.failure.is_none() => {
-                facts.failure_count += 1;
-                facts.failure = Some(facts.settings.incarnation.wrapping_add(facts.failure_count));
+            Event::Compared { epoch, standing, has_copied } if own_epoch == Some(epoch) => {
+                let (now_ms, timeout_ms) = (facts.now_ms, facts.settings.session_timeout_ms);
+                self.term.recovery().into_iter().for_each(|it| it.compared(standing, has_copied, now_ms, timeout_ms));
             }
-            Event::Resigned { .. } | Event::LogFailed => {}
+            Event::Resigned { .. } | Event::Compared { .. } => {}
+            Event::InDoubt => {
+                facts.integrity.doubt();
+                match self.term.recovery() {
+                    Some(recovery) => recovery.restart(),
+                    None if own_epoch.is_some() => self.term = Term::Follower(None),
+                    None => {}
+                }
+            }
+            Event::Verified { epoch } if !facts.is_damaged() => facts.integrity.verify(epoch),
+            Event::Verified { .. } => {}
+            Event::SourcesChecked(reaches_sources) => facts.reaches_sources = reaches_sources,
+            Event::LogFailed => facts.fail(false),
+            Event::DiskFull => facts.fail(true),
             Event::LogRecovered => facts.failure = None,
             Event::Reconfigured { floor, elects_uncleanly } => {
                 (facts.settings.floor, facts.settings.elects_uncleanly) = (floor, elects_uncleanly);
@@ -231,7 +222,9 @@ impl Machine {
             }
             Event::Shutdown => drop(facts.stop_due_ms.get_or_insert(facts.now_ms + facts.settings.session_timeout_ms)),
         }
-        self.facts.update_peers();
+        if self.facts.update_peers() {
+            self.heartbeat_due_ms = 0;
+        }
         Ok(progress)
     }
 
@@ -247,11 +240,21 @@ impl Machine {
                 return Err(Refusal::DuplicateNodeId { node_id: own.node_id, address: address.to_owned() });
             }
         }
-        if sender.node_id != own.node_id {
-            register.learn(&status);
-            if peers.hear(status, dialed, *now_ms) {
-                self.heartbeat_due_ms = 0;
-            }
+        if sender.node_id == own.node_id {
+            return Ok(());
+        }
+        // Anyone with a copy of the database can connect here, but only a member responds at a member's address.
+        let is_authentic = dialed.is_some_and(|address| peers.is_listed_at(sender, address));
+        if is_authentic {
+            register.learn(&status, peers);
+        }
+        let is_ahead = register.is_overtaken_by(&status);
+        if !peers.knows(sender) || (is_ahead && (is_authentic || peers.is_unreachable(sender.node_id))) {
+            register.expire();
+        }
+        let calls_back = is_ahead && dialed.is_none() && peers.knows(sender);
+        if peers.hear(status, dialed, *now_ms) || calls_back {
+            self.heartbeat_due_ms = 0;
         }
         Ok(())
     }
@@ -294,6 +297,7 @@ impl Machine {
     }
 
     fn decide(&mut self, progress: Option<&[FollowerProgress]>, actions: &mut Vec<Action>) {
+        self.observe();
         self.rebuild(actions);
         self.enter_term(actions);
         let mut caught_up = BTreeSet::new();
@@ -310,19 +314,46 @@ impl Machine {
             leadership.settle(&at, actions);
         }
         actions.extend(swap);
+        self.facts.register.set_in_doubt(self.facts.integrity.standing() == Standing::InDoubt);
         let read_interval_ms = self.facts.settings.session_timeout_ms / READS_PER_TIMEOUT;
         self.facts.register.flush(self.facts.now_ms, read_interval_ms, actions);
         self.answer(actions);
         self.publish(actions);
     }
 
+    /// Draws the conclusions that depend on several events.
+    fn observe(&mut self) {
+        let Facts { register, integrity, peers, settings, now_ms, .. } = &mut self.facts;
+        if let Some(row) = register.latest().filter(|_| register.is_current()) {
+            integrity.observe(row, settings.member.node_id);
+        }
+        if register.has_strayed(peers) {
+            register.accept_server();
+        }
+        let is_repairing = matches!(register.state(), ArbiterState::Repairing { .. });
+        self.repairing_since_ms = is_repairing.then(|| self.repairing_since_ms.unwrap_or(*now_ms));
+        let Some(at) = self.facts.situation() else { return };
+        let is_reached = at.others().all(|node_id| at.peers.is_lost(node_id) || at.peers.status(node_id).is_some())
+            && at.peers.all_reach(at.settings.incarnation);
+        self.is_reachable |= is_reached && self.serving_leader(&at).is_some();
+        // A leader of the previous release verifies nobody, and relies on the in-sync set alone.
+        let is_in_sync =
+            |it: &Leading| it.is_serving && it.in_sync.difference(&it.silent).any(|id| *id == at.node_id());
+        if at.peers.condition(at.row.leader).is_none() && at.leader().is_some_and(is_in_sync) && !at.has_failed {
+            let epoch = at.row.epoch;
+            self.facts.integrity.verify(epoch);
+        }
+    }
+
     /// Lets a follower discard its failed logs, once the row says that it has lost data.
     fn rebuild(&mut self, actions: &mut Vec<Action>) {
         let (Some(at), Some(failure)) = (self.facts.situation(), self.facts.failure) else { return };
         let is_recorded = at.row.failures.get(&at.node_id()) == Some(&failure) && !at.row.is_electable(at.node_id());
-        if is_recorded && at.leader().is_some() && at.now_ms >= self.facts.rebuild_due_ms {
+        let has_source = at.leader().is_some_and(|leader| leader.waits_for.is_none());
+        if is_recorded && has_source && self.facts.is_damaged() && at.now_ms >= self.facts.rebuild_due_ms {
             self.facts.rebuild_due_ms = at.now_ms + 3 * at.settings.session_timeout_ms;
             self.facts.failure = None;
+            self.facts.integrity.doubt();
             actions.push(Action::Rebuild);
         }
     }
@@ -335,14 +366,21 @@ impl Machine {
             (known.epoch, known.leader, known.leader_incarnation) == (row.epoch, at.node_id(), at.settings.incarnation)
         });
         if is_elected && self.led_epoch < Some(row.epoch) {
-            (self.term, self.led_epoch) = (Term::Leader(Box::new(Leadership::new(row.epoch))), Some(row.epoch));
-            self.candidacy = Candidacy::default();
-            actions.push(Action::Lead { epoch: row.epoch });
+            self.term = Term::Leader(Box::new(Leadership::new(row.epoch, at.now_ms)));
+            (self.led_epoch, self.candidacy) = (Some(row.epoch), Candidacy::default());
+            actions.extend((at.standing != Standing::Verified).then_some(Action::Idle));
         }
-        if is_elected && self.term.leadership().is_some_and(|leadership| leadership.epoch() == row.epoch) {
+        if let Term::Leader(leadership) = &mut self.term
+            && is_elected
+            && leadership.epoch() == row.epoch
+        {
+            if leadership.recover(&at, actions) && !self.facts.is_damaged() {
+                self.facts.integrity.verify(leadership.epoch());
+            }
             return;
         }
-        let leader = row.member(row.leader).filter(|_| row.leader != at.node_id() && at.is_member() && !at.has_failed);
+        let follows = row.leader != at.node_id() && at.is_member() && !self.facts.is_damaged();
+        let leader = row.member(row.leader).filter(|_| follows);
         let action = leader.map_or(Action::Idle, |leader| Action::Follow {
             leader: leader.node_id,
             address: leader.peer_address.clone(),
@@ -360,11 +398,18 @@ impl Machine {
         let facts = &mut self.facts;
         if !facts.register.is_current() {
             let is_forced = self.command.is_some_and(|running| running.command == Command::Repair);
-            let repair = facts.register.repair(&facts.settings, &facts.peers, is_forced);
-            return repair.or_else(|| facts.register.insert_placeholder());
+            let is_overdue =
+                self.repairing_since_ms.is_some_and(|it| facts.now_ms - it >= facts.settings.session_timeout_ms);
+            // A process with a copy of a running member's directory must not speak for that member.
+            if facts.situation().is_some_and(|at| at.row.has(&at.settings.member) && !at.is_member()) {
+                return None;
+            }
+            let repair = facts.register.repair(&facts.settings, &facts.peers, Urgency { is_forced, is_overdue });
+            return repair.or_else(|| facts.register.insert_placeholder()).or_else(|| facts.register.post());
         }
         let Some(at) = facts.situation() else {
-            return facts.register.propose(first_row(&facts.settings), &facts.settings);
+            let row = (!facts.settings.has_lost_row).then(|| first_row(&facts.settings))?;
+            return facts.register.propose(row, &facts.settings);
         };
         let mut next = at.row.clone();
         if at.is_member() {
@@ -394,7 +439,7 @@ impl Machine {
                 next != *at.row
             }
         };
-        if is_needed { facts.register.propose(next, &facts.settings) } else { None }
+        if is_needed { facts.register.propose(next, &facts.settings) } else { facts.register.post() }
     }
 
     fn answer(&mut self, actions: &mut Vec<Action>) {
@@ -424,6 +469,13 @@ impl Machine {
             reaches_arbiter: at.reaches_arbiter,
             is_leaving: at.is_leaving,
             failure: self.facts.failure,
+            condition: Some(Condition {
+                standing: at.standing,
+                reaches: at.peers.reached(),
+                protections: at.settings.protections.clone(),
+                uses_tls: at.settings.uses_tls,
+                reaches_sources: at.reaches_sources,
+            }),
         });
         if status != self.status || at.now_ms >= self.heartbeat_due_ms {
             self.status = status;
@@ -450,9 +502,10 @@ impl Machine {
         !will_be_dropped
     }
 
-    /// Makes the next read of the arbiter due, for a search in which no time passes.
+    /// Makes the next read of the arbiter due and ends a recovery's waits, for a search in which no time passes.
     #[cfg(test)]
     pub(super) fn expire(&mut self) {
         self.facts.register.expire();
+        self.term.recovery().into_iter().for_each(Recovery::expire);
     }
 }

@@ -1,20 +1,25 @@
 //! A member's copy of the row, kept in step with its disk and with the arbiter.
 //!
 //! An arbiter that fails over or is restored can bring back an old row, whose in-sync set may lack committed records.
-//! A member that notices raises its *fence*, and from then on accepts no row of an earlier lineage. Once every member
-//! has reported its copy under that fence, no earlier row can settle any more, and the newest copy is written back.
+//! A member that notices raises its *fence*, and from then on accepts no row of an earlier lineage. The others take
+//! that fence from its notice. Every settled row is on [`Row::copies`] members. So once fewer have yet to report their
+//! copies under the fence, no earlier row can settle any more, and the newest copy is written back.
 //!
 //! If the row is missing, a member meanwhile inserts its copy as a *placeholder*, which no member adopts. It keeps an
 //! empty node from creating another cluster, and gives `pillion cluster` the members' addresses and secret.
 
-use super::arbiter::{ArbiterError, ArbiterReading, ArbiterServer, SwapOutcome};
+use super::arbiter::{ArbiterError, ArbiterReading, ArbiterRow, ArbiterServer, SwapOutcome};
 use super::event::{Action, Refusal, Settings};
+use super::integrity::Standing;
+use super::notices::{Notice, announced};
 use super::peers::Peers;
-use super::row::{Lineage, Member, Row, Saved, Secret, Stamp};
+use super::row::{DEPOSED, Lineage, Member, Row, Saved, Secret, Stamp};
 use super::status::{ArbiterState, Status};
 
 /// The epochs that a repair skips if a member is missing, since that member may have led some that nobody else knows.
 const EPOCHS_SKIPPED: i32 = 10_000;
+/// The conflicts after which a notice is tried again only with the periodic reads.
+const PROMPT_NOTICES_MAX: u8 = 3;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 enum Call {
@@ -23,6 +28,16 @@ enum Call {
         known: Option<Stamp>,
     },
     Swap(Box<Row>),
+    Amend,
+}
+
+/// The reasons to write a repair without some members.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Urgency {
+    /// An operator has accepted the loss of what only the lost members have.
+    pub(super) is_forced: bool,
+    /// The members that run have had time to hand in their copies.
+    pub(super) is_overdue: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -38,6 +53,11 @@ pub(super) struct Register {
     /// Whether the last reading is known to be out of date.
     must_read: bool,
     read_due_ms: u64,
+    /// The notices of the last reading, until there is a newer row.
+    notices: Vec<Notice>,
+    /// The last reading, if it lacks a notice that this member needs to post.
+    unposted: Option<(ArbiterRow, Notice)>,
+    notice_conflicts: u8,
 }
 
 impl Register {
@@ -51,6 +71,9 @@ impl Register {
             state: ArbiterState::Unread,
             must_read: true,
             read_due_ms: 0,
+            notices: Vec::new(),
+            unposted: None,
+            notice_conflicts: 0,
         }
     }
 
@@ -83,18 +106,43 @@ impl Register {
         }
     }
 
-    /// Takes a peer's row if it is newer, and a member's fence if it is later.
-    pub(super) fn learn(&mut self, status: &Status) {
-        let is_adopted = self.adopt(&status.row);
-        let Some(saved) = &mut self.latest else { return };
-        let is_raised = status.fence > saved.fence && saved.row.has(&status.member);
-        if is_raised {
-            saved.fence = status.fence;
-            self.state = ArbiterState::Repairing { missing: Vec::new() };
-        }
-        if is_raised || (is_adopted && !self.is_current()) {
+    pub(super) fn notices(&self) -> &[Notice] {
+        &self.notices
+    }
+
+    pub(super) fn set_in_doubt(&mut self, is_in_doubt: bool) {
+        self.latest.iter_mut().for_each(|saved| saved.is_in_doubt = is_in_doubt);
+    }
+
+    /// Takes the newer row of a member that has responded at its listed address. A row beyond the fence may come from a
+    /// copy of the database, so it is taken only if a second member has that lineage too.
+    pub(super) fn learn(&mut self, status: &Status, peers: &Peers) {
+        let lineage = status.row.stamp.lineage;
+        let seconds =
+            |other: &Status| other.member.node_id != status.member.node_id && other.row.stamp.lineage == lineage;
+        let is_trusted =
+            self.latest.as_ref().is_some_and(|saved| saved.fence == lineage) || peers.running().any(seconds);
+        if is_trusted && self.adopt(&status.row) && (!self.is_current() || self.seen_server() != Some(lineage.server()))
+        {
             self.read_soon();
         }
+    }
+
+    /// Whether a peer has a row or a fence that this member would take if it could trust them.
+    pub(super) fn is_overtaken_by(&self, status: &Status) -> bool {
+        self.latest.as_ref().is_some_and(|saved| {
+            status.fence > saved.fence
+                || (status.row.stamp > saved.row.stamp && status.row.stamp.lineage >= saved.fence)
+        })
+    }
+
+    fn seen_server(&self) -> Option<ArbiterServer> {
+        self.seen.map(|(server, _)| server)
+    }
+
+    /// Brings the next read forward, without holding up swaps.
+    pub(super) fn expire(&mut self) {
+        self.read_due_ms = 0;
     }
 
     fn adopt(&mut self, row: &Row) -> bool {
@@ -103,6 +151,7 @@ impl Register {
             row.stamp > saved.row.stamp && row.stamp.lineage >= saved.fence && row.cluster_id == saved.row.cluster_id;
         if is_newer {
             (saved.row, saved.fence) = (row.clone(), row.stamp.lineage);
+            (self.notices, self.unposted) = (Vec::new(), None);
         }
         is_newer
     }
@@ -118,6 +167,7 @@ impl Register {
         settings: &Settings,
     ) -> Result<(), Refusal> {
         let Some(Call::Read { known }) = self.call.take() else { return Ok(()) };
+        self.unposted = None;
         let ArbiterReading { server, row: stored } = match result {
             Ok(reading) => reading,
             Err(error) => {
@@ -150,7 +200,7 @@ impl Register {
                 return Err(Refusal::NotEmpty);
             }
             if !row.is_placeholder() {
-                self.latest.get_or_insert_with(|| Saved { secret, row: row.clone(), fence: row.stamp.lineage });
+                self.latest.get_or_insert_with(|| Saved::new(secret, row.clone()));
                 self.adopt(row);
             }
         }
@@ -161,9 +211,32 @@ impl Register {
         if is_overtaken && row.as_ref() != self.latest() {
             self.read_soon();
         } else {
+            self.take_notices(stored.as_ref(), server);
             self.state = self.judge(server, row.as_ref(), settings.is_lossless);
+            self.unposted = stored.zip(self.missing_notice(&settings.member, server));
         }
         Ok(())
+    }
+
+    /// Keeps the notices of a reading, and takes the latest fence that a member has raised on this server.
+    fn take_notices(&mut self, stored: Option<&ArbiterRow>, server: ArbiterServer) {
+        self.notices = stored.map(|stored| Notice::read(stored, server)).unwrap_or_default();
+        let Some(Saved { row, fence, .. }) = &mut self.latest else { return };
+        let raised = self.notices.iter().filter(|notice| row.has(&notice.member) && notice.fence.server() == server);
+        *fence = raised.map(|notice| notice.fence).fold(*fence, Lineage::max);
+    }
+
+    /// The notice that the last reading should have had: of an applicant, or of a member that cannot write the row.
+    fn missing_notice(&self, own: &Member, server: ArbiterServer) -> Option<Notice> {
+        let saved = self.latest.as_ref().filter(|saved| !self.is_current() || !saved.row.has(own))?;
+        Some(Notice::new(own.clone(), saved.fence, server)).filter(|notice| !self.notices.contains(notice))
+    }
+
+    /// Posts this member's notice if it is missing. The register must be idle.
+    pub(super) fn post(&mut self) -> Option<Action> {
+        let (stored, notice) = self.unposted.take()?;
+        self.call = Some(Call::Amend);
+        Some(Action::Amend { document: notice.added_to(&stored), stored })
     }
 
     /// Compares a reading with the copy, and raises the fence if the arbiter may have lost a row.
@@ -201,25 +274,34 @@ impl Register {
 
     fn swap(&mut self, expected_version: Option<i64>, next: Row, settings: &Settings) -> Action {
         let row = next.encode(self.latest.as_ref().map_or(&settings.secret, |saved| &saved.secret));
-        self.call = Some(Call::Swap(Box::new(next)));
+        (self.call, self.unposted) = (Some(Call::Swap(Box::new(next))), None);
         Action::Swap { expected_version, row }
     }
 
-    /// Handles the result of a swap. `secret` is the one that a first row was written with.
-    pub(super) fn swapped(&mut self, result: Result<SwapOutcome, ArbiterError>, secret: &Secret) {
-        let Some(Call::Swap(row)) = self.call.take() else { return };
-        match result {
-            Ok(SwapOutcome::Written) => {
-                let fence = row.stamp.lineage;
-                self.latest.get_or_insert_with(|| Saved { secret: secret.clone(), row: (*row).clone(), fence });
+    /// Handles the result of a swap or a notice, and returns whether a notice was posted. `secret` is the one that a
+    /// first row was written with.
+    pub(super) fn swapped(&mut self, result: Result<SwapOutcome, ArbiterError>, secret: &Secret) -> bool {
+        match (self.call.take(), result) {
+            (Some(Call::Amend), Ok(SwapOutcome::Written)) => {
+                self.notice_conflicts = 0;
+                return true;
+            }
+            (Some(Call::Amend), Ok(_)) if self.notice_conflicts < PROMPT_NOTICES_MAX => {
+                self.notice_conflicts += 1;
+                self.expire();
+            }
+            (Some(Call::Swap(row)), Ok(SwapOutcome::Written)) => {
+                self.latest.get_or_insert_with(|| Saved::new(secret.clone(), (*row).clone()));
                 self.adopt(&row);
                 if !self.is_current() {
                     self.read_soon();
                 }
             }
-            Ok(SwapOutcome::Conflict) => self.read_soon(),
-            Err(error) => self.state = ArbiterState::Unreachable(error.to_string()),
+            (Some(Call::Swap(_)), Ok(SwapOutcome::Conflict)) => self.read_soon(),
+            (_, Err(error)) => self.state = ArbiterState::Unreachable(error.to_string()),
+            _ => {}
         }
+        false
     }
 
     /// Begins a repair on the server of the last reading, although it is of another system or an earlier timeline.
@@ -228,37 +310,66 @@ impl Register {
         if let (true, Some(saved), Some((server, _))) = (is_other, &mut self.latest, self.seen) {
             saved.fence = Lineage::new(saved.fence.generation.saturating_add(1), server);
             self.state = ArbiterState::Repairing { missing: Vec::new() };
+            self.read_soon();
         }
+    }
+
+    /// Whether this member raised its fence on a copy of the database, and is back on the server that the others use.
+    pub(super) fn has_strayed(&self, peers: &Peers) -> bool {
+        let Some(Saved { row, fence, .. }) = &self.latest else { return false };
+        let lineage = row.stamp.lineage;
+        let is_back = *fence != lineage && self.seen_server() == Some(lineage.server());
+        let have_stayed = peers.running().all(|status| status.reaches_arbiter && status.fence == lineage);
+        is_back && have_stayed && peers.running().next().is_some()
     }
 
     /// While a repair is pending: the newest known copy, and its members that have not handed in theirs.
     pub(super) fn copies<'a>(&'a self, own: &Member, peers: &'a Peers) -> Option<(&'a Row, Vec<&'a Member>)> {
         let saved = self.latest.as_ref().filter(|saved| saved.fence != saved.row.stamp.lineage)?;
         let copies = peers.statuses().map(|status| &status.row).chain([&saved.row]);
-        let newest = copies.max_by_key(|row| row.stamp)?;
+        let newest = copies.filter(|row| row.stamp.lineage <= saved.fence).max_by_key(|row| row.stamp)?;
         let has_handed_in = |member| peers.status_of(member).is_some_and(|status| status.fence == saved.fence);
         Some((newest, newest.members.iter().filter(|member| !member.is(own) && !has_handed_in(member)).collect()))
     }
 
-    /// Writes the newest copy back, if every member has handed in its own. With `is_forced`, lost members need not.
-    /// The register must be idle.
-    pub(super) fn repair(&mut self, settings: &Settings, peers: &Peers, is_forced: bool) -> Option<Action> {
+    /// Writes the newest copy back, once that is certain to lose nothing, or an operator accepts the loss. The register
+    /// must be idle.
+    pub(super) fn repair(&mut self, settings: &Settings, peers: &Peers, urgency: Urgency) -> Option<Action> {
         let (newest, missing) = self.copies(&settings.member, peers)?;
-        let (fence, (server, stored_version)) = (self.latest.as_ref()?.fence, self.seen?);
-        let is_ready = matches!(self.state, ArbiterState::Repairing { .. })
-            && server == fence.server()
-            && missing.iter().all(|member| is_forced && !peers.hears(member));
-        if !is_ready {
+        let (saved, (server, stored_version)) = (self.latest.as_ref()?, self.seen?);
+        let fence = saved.fence;
+        // A disk that has gone back may have lost a row too.
+        let is_reliable = |member: &&Member| match member.is(&settings.member) {
+            true => !saved.is_in_doubt,
+            false => peers.condition(member.node_id).is_none_or(|it| it.standing != Standing::InDoubt),
+        };
+        let present = newest.members.iter().filter(|member| !missing.contains(member)).filter(is_reliable).count();
+        let absent = newest.members.len() - present;
+        // A lower target floor may have come into force in a row that only the absent members have.
+        let is_lossless = absent < newest.copies().min(newest.target_floor) && present > absent;
+        let are_lost = missing.iter().all(|member| !peers.hears(member));
+        let may_write = missing.is_empty()
+            || (are_lost && (is_lossless || urgency.is_forced))
+            || (is_lossless && urgency.is_overdue);
+        if !may_write || !matches!(self.state, ArbiterState::Repairing { .. }) || server != fence.server() {
             return None;
         }
         let mut next = newest.clone();
         let version = newest.stamp.version.max(stored_version.unwrap_or(0)).saturating_add(1);
         next.stamp = Stamp { lineage: fence, version };
+        next.members = newest.members.iter().map(|member| announced(member, &self.notices).clone()).collect();
+        if missing.iter().any(|member| member.node_id == next.leader) {
+            next.leader_incarnation = DEPOSED;
+        }
         if !missing.is_empty() {
             next.epoch = next.epoch.saturating_add(EPOCHS_SKIPPED);
         }
         if missing.len() >= newest.copies() {
             next.unclean_epoch = Some(next.epoch);
+            // The operator has given up their records, so no recovery waits for them.
+            if newest.electable().any(|node_id| missing.iter().all(|member| member.node_id != node_id)) {
+                missing.iter().for_each(|member| next.demote(member.node_id));
+            }
         }
         Some(self.swap(stored_version, next, settings))
     }
@@ -285,11 +396,5 @@ impl Register {
             self.read_due_ms = now_ms + read_interval_ms;
             actions.push(Action::Read);
         }
-    }
-
-    /// Makes the next read due, for a search in which no time passes.
-    #[cfg(test)]
-    pub(super) fn expire(&mut self) {
-        self.read_due_ms = 0;
     }
 }

@@ -15,6 +15,9 @@ pub(crate) type NodeId = i32;
 /// The most members that a set can have.
 pub(super) const MEMBERS_MAX: usize = 3;
 
+/// The `leader_incarnation` of a row whose leader was missing from its repair, and so has to be replaced.
+pub(super) const DEPOSED: u64 = u64::MAX;
+
 /// The most removed nodes that a row remembers.
 const REMOVED_MAX: usize = 8;
 
@@ -124,6 +127,12 @@ pub(crate) struct Row {
     pub(super) replaced: BTreeMap<NodeId, String>,
     /// Each member's last log failure that a leader has recorded. Only then may the member discard the log.
     pub(super) failures: BTreeMap<NodeId, u64>,
+    /// The leader's security settings. A member that lacks one of them is not elected.
+    #[serde(default)]
+    pub(super) protections: BTreeSet<String>,
+    /// Whether members with TLS accept peers without it. A leader without TLS sets it, until every member has TLS.
+    #[serde(default)]
+    pub(crate) allows_plaintext: bool,
     #[serde(flatten)]
     pub(super) unknown: UnknownFields,
 }
@@ -271,6 +280,15 @@ pub(crate) struct Saved {
     pub(crate) row: Row,
     /// The member accepts no row of an earlier lineage. It is later than the row's while a repair is pending.
     pub(super) fence: Lineage,
+    /// Whether the logs may have lost records since they were last verified.
+    #[serde(default)]
+    pub(super) is_in_doubt: bool,
+}
+
+impl Saved {
+    pub(super) fn new(secret: Secret, row: Row) -> Self {
+        Self { secret, fence: row.stamp.lineage, row, is_in_doubt: false }
+    }
 }
 
 mod uuid_text {

@@ -1,9 +1,10 @@
 //! The state that a member reports: to its peers, and to clients and operators.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::integrity::Standing;
 use super::row::{Lineage, Member, NodeId, Row};
 
 /// The message that peers exchange, in both directions. It holds no secret, and may be lost, delayed or repeated.
@@ -26,6 +27,21 @@ pub(crate) struct Status {
     pub(super) is_leaving: bool,
     /// Identifies a failure of one of the sender's logs. The sender fetches nothing until a row records it.
     pub(super) failure: Option<u64>,
+    /// Absent from a release that neither verifies nor compares logs.
+    #[serde(default)]
+    pub(super) condition: Option<Condition>,
+}
+
+/// The part of a status that says whether the sender is fit to lead.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) struct Condition {
+    pub(super) standing: Standing,
+    /// The incarnations of the peers that the sender can connect to.
+    pub(super) reaches: BTreeSet<u64>,
+    pub(super) protections: BTreeSet<String>,
+    pub(super) uses_tls: bool,
+    /// See [`super::Event::SourcesChecked`].
+    pub(super) reaches_sources: Option<bool>,
 }
 
 /// The part of a status that only a leader has.
@@ -39,6 +55,9 @@ pub(super) struct Leading {
     pub(super) successor: Option<NodeId>,
     /// The addresses of nodes that want to join, but that have not responded there.
     pub(super) unreachable: BTreeSet<String>,
+    /// While the leader recovers its logs: the members that it waits for.
+    #[serde(default)]
+    pub(super) waits_for: Option<BTreeSet<NodeId>>,
 }
 
 /// A member's part in its set.
@@ -69,8 +88,8 @@ pub(crate) enum ArbiterState {
     /// `missing` are the members that have not handed in their copies.
     #[error(
         "PostgreSQL failed over or was restored, so the replica set's row may be out of date. It is repaired when \
-         every member has responded; nodes {missing:?} have not. Start them, or run `pillion cluster repair` if they \
-         are lost"
+         enough members have responded; nodes {missing:?} have not. Start them, or run `pillion cluster repair` if \
+         they are lost"
     )]
     Repairing { missing: Vec<NodeId> },
     #[error(
@@ -124,6 +143,17 @@ pub(crate) struct View {
     /// The `min.insync.replicas` in force. It is below the configured value until that many members have been in sync.
     pub(crate) floor: usize,
     pub(crate) arbiter: ArbiterState,
+    pub(crate) standing: Standing,
+    /// Whether this process has read a current row.
+    pub(crate) has_reached_arbiter: bool,
+    /// Whether all running members have connected to this process while a leader served.
+    pub(crate) is_reachable: bool,
+    /// Whether another member leads, and cannot connect to its connectors' databases.
+    pub(crate) leader_lacks_sources: bool,
+    /// While no leader serves: the members that may have committed records which the others lack.
+    pub(crate) waiting_for: BTreeSet<NodeId>,
+    /// The members that lack some of the leader's security settings, with those settings.
+    pub(crate) missing_protections: BTreeMap<NodeId, Vec<String>>,
 }
 
 impl View {

@@ -24,6 +24,9 @@ pub(crate) const LOG_STARTS: &str = "log-start-offset-checkpoint";
 /// Those of a single node.
 #[cfg(test)]
 pub(crate) const CHECKPOINTS: [&str; 3] = [RECOVERY_POINTS, CLEANED, LOG_STARTS];
+/// In a member's file of log starts, the entry with the checksum of the others. A damaged digit would otherwise delete
+/// records on every member.
+const CHECKSUM: &str = "__pillion_catalogue";
 /// The largest file that is read: a million partitions.
 const FILE_BYTES_MAX: usize = 256 << 20;
 
@@ -88,10 +91,19 @@ pub(crate) fn forget(disk: &dyn Disk, root: &Path, partitions: &[(Arc<str>, i32)
         let Some(offsets) = read(disk, &path)? else { continue };
         let all =
             offsets.iter().flat_map(|(topic, all)| all.iter().map(move |(index, offset)| (&**topic, *index, *offset)));
-        let kept = all.filter(|(topic, index, _)| !forgotten.contains(&(*topic, *index)));
+        let kept = all.filter(|(topic, index, _)| !forgotten.contains(&(*topic, *index))).collect();
+        let kept = if path.ends_with(LOG_STARTS) { with_checksum(kept) } else { kept };
         disk.replace_small(&path, offset_checkpoint::encode(kept).as_bytes())?;
     }
     Ok(())
+}
+
+/// Removes the files, while no log is open. Blocks.
+pub(crate) fn forget_all(disk: &dyn Disk, root: &Path) -> io::Result<()> {
+    [CLEANED, LOG_STARTS, RECOVERY_POINTS, HIGH_WATERMARKS]
+        .iter()
+        .try_for_each(|name| disk.remove(&root.join(name)))?;
+    disk.sync_directory(root)
 }
 
 /// Writes the files, one writer at a time.
@@ -114,7 +126,7 @@ impl CheckpointFiles {
         let partitions = topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (&*topic.name, one)));
         let checkpoints: Vec<_> = partitions.map(|(topic, one)| (topic, one, one.checkpoint())).collect();
         let offsets = checkpoints.iter().map(|(topic, one, checkpoint)| (*topic, one.index(), *checkpoint));
-        replace(&mut written, disk, root, contents(offsets))?;
+        replace(&mut written, disk, root, contents(offsets, is_replica))?;
         if is_replica {
             let offsets = checkpoints.iter().map(|(topic, one, _)| (*topic, one.index(), one.committed_checkpoint()));
             let content = offset_checkpoint::encode(Vec::from_iter(offsets.filter(|(_, _, offset)| *offset > 0)));
@@ -127,7 +139,7 @@ impl CheckpointFiles {
     /// As [`CheckpointFiles::write`], of one partition of nobody's.
     #[cfg(test)]
     pub(crate) fn write_one(&self, disk: &dyn Disk, root: &Path, checkpoint: PartitionCheckpoint) -> io::Result<()> {
-        replace(&mut self.written.lock(), disk, root, contents(std::iter::once(("t", 0, checkpoint))))
+        replace(&mut self.written.lock(), disk, root, contents(std::iter::once(("t", 0, checkpoint)), false))
     }
 }
 
@@ -167,7 +179,10 @@ fn holds(disk: &dyn Disk, path: &Path, content: &str) -> bool {
 }
 
 /// The files' names and what they are to hold.
-fn contents<'a>(partitions: impl Iterator<Item = (&'a str, i32, PartitionCheckpoint)>) -> [(&'static str, String); 3] {
+fn contents<'a>(
+    partitions: impl Iterator<Item = (&'a str, i32, PartitionCheckpoint)>,
+    is_replica: bool,
+) -> [(&'static str, String); 3] {
     let (mut recovery_points, mut log_starts, mut cleaned) = (Vec::new(), Vec::new(), Vec::new());
     for (topic, index, checkpoint) in partitions {
         let entry = |offset| (topic, index, offset);
@@ -175,15 +190,34 @@ fn contents<'a>(partitions: impl Iterator<Item = (&'a str, i32, PartitionCheckpo
         log_starts.extend(checkpoint.log_start_offset.map(entry));
         cleaned.extend(checkpoint.cleaned_to.map(entry));
     }
+    let log_starts = if is_replica { with_checksum(log_starts) } else { log_starts };
     [(RECOVERY_POINTS, recovery_points), (CLEANED, cleaned), (LOG_STARTS, log_starts)]
         .map(|(name, entries)| (name, offset_checkpoint::encode(entries)))
+}
+
+fn with_checksum(mut entries: Vec<(&str, i32, i64)>) -> Vec<(&str, i32, i64)> {
+    if !entries.is_empty() {
+        entries.push((CHECKSUM, 0, checksum(entries.iter().copied())));
+    }
+    entries
+}
+
+fn checksum<'a>(entries: impl Iterator<Item = (&'a str, i32, i64)>) -> i64 {
+    crc32c::crc32c(offset_checkpoint::encode(entries).as_bytes()).into()
+}
+
+/// The entries without their checksum; `None` if they have a wrong one.
+fn verified(mut entries: Vec<(String, i32, i64)>) -> Option<Vec<(String, i32, i64)>> {
+    let stored = entries.pop_if(|(topic, ..)| topic == CHECKSUM);
+    let computed = || checksum(entries.iter().map(|(topic, index, offset)| (&**topic, *index, *offset)));
+    stored.is_none_or(|(.., stored)| stored == computed()).then_some(entries)
 }
 
 fn read(disk: &dyn Disk, path: &Path) -> io::Result<Option<Offsets>> {
     let Some(content) = disk.read_small(path, FILE_BYTES_MAX)? else { return Ok(None) };
     // An empty one is what some file systems leave of any in a crash.
     let text = String::from_utf8(content).ok().filter(|text| !text.is_empty());
-    let decoded = text.and_then(|text| offset_checkpoint::decode(&text).ok());
+    let decoded = text.and_then(|text| offset_checkpoint::decode(&text).ok()).and_then(verified);
     let Some(entries) = decoded else {
         tracing::warn!(path = %path.display(), "ignoring a checkpoint file that cannot be read");
         return Ok(None);

@@ -77,7 +77,7 @@ pub(crate) enum Agreement {
 /// Why a follower's log was not changed as asked.
 #[derive(Debug, Error)]
 pub(crate) enum ReplicaError {
-    /// Invariant 7 of replica sets: the member must halt.
+    /// The member must halt, and so keep its records.
     #[error("the leader's log diverges at offset {offset}, below the committed offset {high_watermark}")]
     BelowHighWatermark { offset: i64, high_watermark: i64 },
     /// The leader's bytes are invalid. The batches before them were appended.
@@ -107,7 +107,21 @@ pub(crate) trait ReplicaLog: Send + Sync {
     /// As [`ReplicaLog::positions`].
     fn follower_reached(&self, session: &FollowerSession, position: FetchPosition) -> Result<Agreement, AppendError>;
 
-    /// Leader: the batches from a matching `offset` up to the log end. The first is whole, and the last may be cut at
+    /// Compares another member's position with this log, as for a follower, but acknowledges nothing. `is_protected` means
+    /// that compaction has removed nothing since that member copied its records.
+    ///
+    /// # Errors
+    /// As [`ReplicaLog::positions`].
+    fn agreement(&self, position: FetchPosition, is_protected: bool) -> Result<Agreement, AppendError>;
+
+    /// Checks the tail of a log that was just opened, on a member that knows of no epoch after `known_epoch`. Returns false
+    /// if the log may lack records that were acknowledged. One with wrong epochs is copied again. Blocks.
+    fn check_tail(&self, known_epoch: i32) -> bool;
+
+    /// Follower: copies aside what [`ReplicaLog::truncate`] is about to remove with these arguments. Blocks.
+    fn keep_tail(&self, epoch: i32, end_offset: i64, is_unclean: bool);
+
+    /// Leader or donor: the batches from a matching `offset` up to the log end. The first is whole, and the last may be cut at
     /// `bytes_max`. Take the cleaned offset to send with them after this call.
     ///
     /// # Errors

@@ -29,7 +29,13 @@ pub(crate) struct Endpoint {
 
 impl Endpoint {
     pub(super) async fn connect(&self) -> Result<Connection, PeerError> {
-        handshake::connect(&self.address, self.node_id, &self.credentials, self.tls.clone()).await
+        let connect = |tls| handshake::connect(&self.address, self.node_id, &self.credentials, tls);
+        match connect(self.tls.clone()).await {
+            Err(PeerError::TlsMismatch) if self.tls.is_some() && self.credentials.allows_plaintext() => {
+                connect(None).await
+            }
+            connected => connected,
+        }
     }
 }
 
@@ -71,7 +77,10 @@ impl PeerClient {
             };
             was_sent = true;
             connection.writer.write(&[&[kind as u8], request]).await?;
-            let response = connection.reader.read(REQUEST_BYTES_MAX, timeout).await?;
+            // A batch that a leader has accepted must be copied whatever its size.
+            let has_batches = matches!(kind, RequestKind::Heal | RequestKind::Recover);
+            let bytes_max = if has_batches { u32::MAX as usize } else { REQUEST_BYTES_MAX };
+            let response = connection.reader.read(bytes_max, timeout).await?;
             connection.reader.shrink();
             self.idle.lock().push((connection, Instant::now()));
             Ok(response)

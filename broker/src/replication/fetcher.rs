@@ -5,7 +5,7 @@ mod reports;
 
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use tokio::task::JoinHandle;
@@ -35,6 +35,8 @@ pub(crate) struct FetcherOptions {
     pub(crate) epoch: i32,
     /// The last epoch that began with an unclean election. A log that ends before it may lose committed records.
     pub(crate) unclean_epoch: Option<i32>,
+    /// Whether the records that the leader lacks may have been committed, and so are copied aside before a truncation.
+    pub(crate) keeps_discarded: bool,
     pub(crate) session_timeout: Duration,
 }
 
@@ -43,6 +45,8 @@ pub(crate) struct FetcherOptions {
 pub(crate) enum FetchEvent {
     /// The leader has sent a message.
     Contact,
+    /// [`Fetcher::verified_epoch`] has a value now.
+    Verified,
     /// No process listens at the leader's address.
     Refused,
     /// The leader has sent nothing for the session timeout.
@@ -81,6 +85,7 @@ struct Shared {
     changes: TaskTracker,
     copied_bytes: AtomicU64,
     lag_records: AtomicI64,
+    is_verified: AtomicBool,
     warnings: WarningRate,
 }
 
@@ -95,6 +100,7 @@ impl Fetcher {
             changes: TaskTracker::new(),
             copied_bytes: AtomicU64::new(0),
             lag_records: AtomicI64::new(0),
+            is_verified: AtomicBool::new(false),
             warnings: WarningRate::default(),
         });
         // A closed tracker still takes tasks, and can be waited for repeatedly.
@@ -110,6 +116,11 @@ impl Fetcher {
             copied_bytes: copied_bytes.load(Ordering::Relaxed),
             lag_records: lag_records.load(Ordering::Relaxed),
         }
+    }
+
+    /// The leader's epoch, once this member has all that the leader had when it connected.
+    pub(crate) fn verified_epoch(&self) -> Option<i32> {
+        self.shared.is_verified.load(Ordering::Relaxed).then_some(self.shared.options.epoch)
     }
 
     /// Once this returns, the connection is closed and no log is changed any more.
@@ -186,8 +197,11 @@ impl Shared {
         while !copier.is_retry_due() {
             // The leader has accepted each batch within its own limits, so it must be copied whatever its size.
             let frame = reader.read(u32::MAX as usize, session_timeout).await?;
-            let (updates, lag_records) = messages::decode_updates(&frame)?;
-            self.lag_records.store(lag_records, Ordering::Relaxed);
+            let (updates, measurement) = messages::decode_updates(&frame)?;
+            self.lag_records.store(measurement.lag_records, Ordering::Relaxed);
+            if measurement.is_verified && !self.is_verified.swap(true, Ordering::Relaxed) {
+                (self.events)(FetchEvent::Verified);
+            }
             let (now, is_bulk) = (Instant::now(), frame.len() >= BULK_BYTES);
             *had_contact = true;
             if now >= contact_due {

@@ -2,9 +2,11 @@
 //!
 //! The greetings precede TLS, so that both sides can name a mismatch. A proof is an HMAC over the prover's role, both
 //! greetings and the TLS session's exported key, so it cannot be replayed, reflected or relayed into another session.
-//! The listener proves itself only to a caller that has.
+//! The listener proves itself only to a caller that has. While a set changes to TLS, a side that has it follows one that
+//! has not.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use pillion_wire::{Message, Reader};
@@ -41,12 +43,24 @@ pub(crate) struct Credentials {
     cluster_id: String,
     key: hmac::Key,
     member: Option<PeerId>,
+    /// Shared by all clones, so that every connection follows the set's row.
+    allows_plaintext: Arc<AtomicBool>,
 }
 
 impl Credentials {
     /// `member` is `None` for an operator, who may only send commands.
     pub(crate) fn new(cluster_id: &str, secret: &[u8], member: Option<PeerId>) -> Self {
-        Self { cluster_id: cluster_id.to_owned(), key: hmac::Key::new(hmac::HMAC_SHA256, secret), member }
+        let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
+        Self { cluster_id: cluster_id.to_owned(), key, member, allows_plaintext: Arc::default() }
+    }
+
+    /// Sets whether a side with TLS accepts a peer without it.
+    pub(crate) fn allow_plaintext(&self, is_allowed: bool) {
+        self.allows_plaintext.store(is_allowed, Ordering::Relaxed);
+    }
+
+    pub(super) fn allows_plaintext(&self) -> bool {
+        self.allows_plaintext.load(Ordering::Relaxed)
     }
 }
 
@@ -64,12 +78,8 @@ struct Greeting {
 }
 
 impl Greeting {
-    /// Sends this side's greeting, and receives and checks the other's. Also returns both as bytes, ours first.
-    async fn exchange(
-        stream: &mut TcpStream,
-        credentials: &Credentials,
-        uses_tls: bool,
-    ) -> Result<(Self, [Bytes; 2]), PeerError> {
+    /// Sends this side's greeting, and returns its bytes.
+    async fn send(stream: &mut TcpStream, credentials: &Credentials, uses_tls: bool) -> Result<Bytes, PeerError> {
         stream.set_nodelay(true)?;
         let own = Self {
             version_min: VERSION_MIN,
@@ -82,6 +92,11 @@ impl Greeting {
         };
         let sent = pillion_wire::frame::encode_body(&own, 0)?;
         stream.write_all(&[MAGIC, &(sent.len() as u16).to_be_bytes()[..], &sent].concat()).await?;
+        Ok(sent)
+    }
+
+    /// Receives the other side's greeting, and also returns its bytes.
+    async fn receive(stream: &mut TcpStream) -> Result<(Self, Bytes), PeerError> {
         let mut magic = [0; MAGIC.len()];
         stream.read_exact(&mut magic).await?;
         let length = usize::from(stream.read_u16().await?);
@@ -91,15 +106,19 @@ impl Greeting {
         let mut received = vec![0; length];
         stream.read_exact(&mut received).await?;
         let received = Bytes::from(received);
-        let other = Self::read(&mut Reader::new(&received), 0)?;
-        if other.version_min > VERSION_MAX || other.version_max < VERSION_MIN {
-            Err(PeerError::Version(other.version_min))
-        } else if other.cluster_id != own.cluster_id {
-            Err(PeerError::OtherCluster(other.cluster_id))
-        } else if other.uses_tls != uses_tls {
+        Ok((Self::read(&mut Reader::new(&received), 0)?, received))
+    }
+
+    /// Checks the other side's greeting.
+    fn check(&self, credentials: &Credentials, uses_tls: bool) -> Result<(), PeerError> {
+        if self.version_min > VERSION_MAX || self.version_max < VERSION_MIN {
+            Err(PeerError::Version(self.version_min))
+        } else if self.cluster_id != credentials.cluster_id {
+            Err(PeerError::OtherCluster(self.cluster_id.clone()))
+        } else if self.uses_tls != uses_tls {
             Err(PeerError::TlsMismatch)
         } else {
-            Ok((other, [sent, received]))
+            Ok(())
         }
     }
 }
@@ -131,11 +150,13 @@ pub(super) async fn connect(
     tls: Option<Arc<ClientConfig>>,
 ) -> Result<Connection, PeerError> {
     let mut stream = TcpStream::connect(address).await?;
-    let (listener, greetings) = Greeting::exchange(&mut stream, credentials, tls.is_some()).await?;
+    let sent = Greeting::send(&mut stream, credentials, tls.is_some()).await?;
+    let (listener, received) = Greeting::receive(&mut stream).await?;
+    listener.check(credentials, tls.is_some())?;
     if listener.node_id != node_id {
         return Err(PeerError::OtherNode { expected: node_id, found: listener.node_id });
     }
-    let mut transcript = Transcript { greetings, tls_key: [0; 32] };
+    let mut transcript = Transcript { greetings: [sent, received], tls_key: [0; 32] };
     let mut stream: Box<dyn Stream> = match tls {
         None => Box::new(stream),
         Some(tls) => {
@@ -157,7 +178,10 @@ pub(super) async fn accept(
     credentials: &Credentials,
     tls: Option<Arc<ServerConfig>>,
 ) -> Result<(Connection, Option<PeerId>), PeerError> {
-    let (caller, [sent, received]) = Greeting::exchange(&mut stream, credentials, tls.is_some()).await?;
+    let (caller, received) = Greeting::receive(&mut stream).await?;
+    let tls = tls.filter(|_| caller.uses_tls || !credentials.allows_plaintext());
+    let sent = Greeting::send(&mut stream, credentials, tls.is_some()).await?;
+    caller.check(credentials, tls.is_some())?;
     let mut transcript = Transcript { greetings: [received, sent], tls_key: [0; 32] };
     let mut stream: Box<dyn Stream> = match tls {
         None => Box::new(stream),

@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::connection::{Connection, FrameReader, FrameWriter};
-use super::messages::{self, BULK_BYTES, CATALOGUE, LOGS_MAX, REQUEST_BYTES_MAX, Update};
+use super::messages::{self, BULK_BYTES, CATALOGUE, LOGS_MAX, Measurement, REQUEST_BYTES_MAX, Update};
 use super::{PeerError, PeerId};
 use crate::accounting::WarningRate;
 use crate::membership::{Follower, FollowerProgress, NodeId};
@@ -25,11 +25,13 @@ use crate::storage::log::LogError;
 use batches::BatchBuffer;
 use session::{Session, Step};
 
-/// The offset that a follower must have acknowledged in every log.
+/// The offsets that a follower must have acknowledged in every log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Goal {
-    /// The high watermark and the epoch's first offset, to join the in-sync set. It cannot be reached while one of the
-    /// leader's logs is offline.
+    /// The log start, so that deleted records do not return if it leads. It cannot be reached while one of the leader's
+    /// logs is offline.
+    LogStarts,
+    /// Also the high watermark and the epoch's first offset, to join the in-sync set.
     HighWatermarks,
     /// The end of each log that is online, to open the gate or to hand over.
     LogEnds,
@@ -137,14 +139,32 @@ impl Leader {
 
     fn has_reached(&self, session: &Session, goal: Goal) -> bool {
         self.logs().into_iter().all(|key| {
-            let wanted = match self.log(key).map(|log| log.positions()) {
-                None | Some(Err(AppendError::Deleted)) => 0,
+            let log = match self.log(key).map(|log| log.positions()) {
+                None | Some(Err(AppendError::Deleted)) => return true,
                 Some(Err(_)) => return goal == Goal::LogEnds,
-                Some(Ok(log)) if goal == Goal::HighWatermarks && log.latest_epoch == self.epoch => log.high_watermark,
-                Some(Ok(log)) => log.log_end_offset,
+                Some(Ok(log)) => log,
             };
-            session.acknowledged(key) >= wanted
+            let has_start = || key == CATALOGUE || session.acknowledged_start(key) >= log.log_start_offset;
+            let committed = if log.latest_epoch == self.epoch { log.high_watermark } else { log.log_end_offset };
+            match goal {
+                Goal::LogStarts => has_start(),
+                Goal::HighWatermarks => has_start() && session.acknowledged(key) >= committed,
+                Goal::LogEnds => session.acknowledged(key) >= log.log_end_offset,
+            }
         })
+    }
+
+    /// Marks a session once the follower has all that this leader had at its beginning. The acknowledgements of the
+    /// follower's earlier processes then count for nothing that it lacks, even if its disk has gone back.
+    fn verify(&self, session: &Session) {
+        let has_first_ends = || session.lagging_since().is_none_or(|since| since > session.began);
+        if !session.is_verified()
+            && session.has_applied_catalogue()
+            && has_first_ends()
+            && self.has_reached(session, Goal::LogStarts)
+        {
+            session.set_verified();
+        }
     }
 
     /// Completes when a follower has connected or disconnected, or has stopped lagging while the leader is gated or
@@ -201,6 +221,7 @@ impl Leader {
             for &(key, report) in &reports {
                 session.report(key, self.log(key).as_deref(), report);
             }
+            self.verify(session);
             if self.hub.phase() != LeaderPhase::Serving {
                 self.commit_catalogue();
                 if !reports.is_empty() && !session.is_lagging() {
@@ -212,16 +233,17 @@ impl Leader {
 
     async fn send(&self, mut writer: FrameWriter, session: &Session) -> Result<(), PeerError> {
         let mut heartbeats = messages::heartbeats(self.session_timeout);
-        let (mut batches, mut lag_records) = (BatchBuffer::default(), 0);
+        let (mut batches, mut measurement) = (BatchBuffer::default(), Measurement::default());
         let mut is_heartbeat_due = true;
         loop {
             let updates = self.collect(session, &mut batches, heartbeats.period()).await;
-            if std::mem::take(&mut is_heartbeat_due) {
-                lag_records = session.lag_records();
-                messages::write_updates(&mut writer, updates, batches.bytes(), lag_records).await?;
+            let is_verified = session.is_verified();
+            if std::mem::take(&mut is_heartbeat_due) || is_verified != measurement.is_verified {
+                measurement = Measurement { lag_records: session.lag_records(), is_verified };
+                messages::write_updates(&mut writer, updates, batches.bytes(), measurement).await?;
                 batches.shrink();
             } else if !updates.is_empty() {
-                messages::write_updates(&mut writer, updates, batches.bytes(), lag_records).await?;
+                messages::write_updates(&mut writer, updates, batches.bytes(), measurement).await?;
             }
             if batches.clear() >= BULK_BYTES {
                 tokio::task::yield_now().await;

@@ -99,6 +99,8 @@ impl Listener {
             Err(error) => Err(error),
         };
         match ended {
+            // The caller tries again without TLS.
+            Err(PeerError::TlsMismatch) if credentials.allows_plaintext() => {}
             Err(error) if error.is_misconfiguration() && self.warnings.is_due() => {
                 tracing::warn!(%address, %error, "closed a connection to the cluster listener");
             }

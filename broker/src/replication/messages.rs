@@ -46,11 +46,15 @@ pub(crate) enum RequestKind {
     Forward = 3,
     /// A member's request for batches that are damaged in its own copy.
     Heal = 4,
+    /// An elected member's request for the ends of the logs, or for the batches that it lacks.
+    Recover = 5,
 }
 
 impl RequestKind {
     pub(super) fn of(code: u8) -> Option<Self> {
-        [Self::Status, Self::Command, Self::Forward, Self::Heal].into_iter().find(|kind| *kind as u8 == code)
+        [Self::Status, Self::Command, Self::Forward, Self::Heal, Self::Recover]
+            .into_iter()
+            .find(|kind| *kind as u8 == code)
     }
 }
 
@@ -150,13 +154,21 @@ struct Extension {
     cleaned_offset: i64,
 }
 
-/// Writes a FetchResponse, followed by an [`Extension`] for each log and by the follower's lag. The id of
+/// The leader's measurement of a follower, which ends each of its messages.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Measurement {
+    pub(super) lag_records: i64,
+    /// Whether the follower has all that the leader had when the session began. The previous release does not send it.
+    pub(super) is_verified: bool,
+}
+
+/// Writes a FetchResponse, followed by an [`Extension`] for each log and by the [`Measurement`]. The id of
 /// [`Records::External`] is a position in `batches`.
 pub(super) async fn write_updates(
     writer: &mut FrameWriter,
     updates: Vec<(LogKey, Update)>,
     batches: &[u8],
-    lag_records: i64,
+    measurement: Measurement,
 ) -> Result<(), PeerError> {
     let (mut response, mut extensions) = (FetchResponse::default(), vec![Extension::default(); updates.len()]);
     for (((topic_id, partition_index), update), extension) in updates.into_iter().zip(&mut extensions) {
@@ -178,7 +190,8 @@ pub(super) async fn write_updates(
     let mut encoded = Writer::new();
     response.write(&mut encoded, FETCH_VERSION)?;
     extensions.encode(&mut encoded, FETCH_VERSION)?;
-    encoded.put_i64(lag_records);
+    encoded.put_i64(measurement.lag_records);
+    encoded.put_i8(measurement.is_verified.into());
     let chunks = encoded.into_chunks();
     let parts = chunks.iter().map(|chunk| match chunk {
         Chunk::Bytes(bytes) => &bytes[..],
@@ -187,8 +200,7 @@ pub(super) async fn write_updates(
     writer.write(&parts.collect::<Vec<_>>()).await
 }
 
-/// Returns the updates and the follower's lag in records.
-pub(super) fn decode_updates(frame: &Bytes) -> Result<(Vec<(LogKey, Update)>, i64), PeerError> {
+pub(super) fn decode_updates(frame: &Bytes) -> Result<(Vec<(LogKey, Update)>, Measurement), PeerError> {
     let mut reader = Reader::new(frame);
     let response = FetchResponse::read(&mut reader, FETCH_VERSION)?;
     let mut extensions = Vec::<Extension>::decode(&mut reader, FETCH_VERSION)?.into_iter();
@@ -207,5 +219,6 @@ pub(super) fn decode_updates(frame: &Bytes) -> Result<(Vec<(LogKey, Update)>, i6
             updates.push(((topic.topic_id, data.partition_index), update));
         }
     }
-    Ok((updates, reader.get_i64()?))
+    let lag_records = reader.get_i64()?;
+    Ok((updates, Measurement { lag_records, is_verified: reader.remaining() > 0 && reader.get_i8()? != 0 }))
 }

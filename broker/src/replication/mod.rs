@@ -1,7 +1,7 @@
 //! The connections between the members of a replica set, and the copying of logs over them.
 //!
 //! ```text
-//! PeerClient ── status, commands, forwarded requests ──→ serve ──→ PeerService
+//! PeerClient ── status, commands, recovery, forwarding ─→ serve ──→ PeerService
 //! Fetcher    ── synced positions ──────────────────────→ serve ──→ Leader
 //!            ←─ batches, high watermarks, log starts ─────────────┘
 //! ```
@@ -18,6 +18,7 @@ mod handshake;
 mod leader;
 mod listener;
 mod messages;
+pub(crate) mod recovery;
 #[cfg(test)]
 mod tests;
 

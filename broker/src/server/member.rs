@@ -17,9 +17,12 @@ mod service;
 pub(crate) mod status;
 mod term;
 mod terms;
+mod tickets;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use pillion_tls::ClientAuth;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -37,7 +40,9 @@ use crate::storage::data_directory::DataDirectory;
 use crate::storage::disk::Disk;
 use driver::Driver;
 use handle::{MemberError, Shared};
+use saved::Loaded;
 use terms::Terms;
+use tickets::MemberArbiter;
 
 /// Requests and commands that may wait for the driver.
 const QUEUE_LENGTH: usize = 64;
@@ -53,6 +58,7 @@ pub(super) struct Member {
 struct Found {
     storage: Arc<Storage>,
     saved: Option<Saved>,
+    has_lost_row: bool,
     has_data: bool,
     was_stopped_cleanly: bool,
     /// The last leader epoch of data that was written outside any replica set.
@@ -77,22 +83,24 @@ impl Member {
         let (found, config) = tokio::task::spawn_blocking(search).await.map_err(|_| StartError::RuntimeEnded)??;
         let ((inputs, input_queue), (commands, command_queue)) =
             (mpsc::channel(QUEUE_LENGTH), mpsc::channel(QUEUE_LENGTH));
-        let shared = Arc::new(Shared::new(config.clone(), listener.bound, tls, inputs, commands));
+        let arbiter = MemberArbiter::new(arbiter, config.cluster.session_timeout);
+        let shared = Arc::new(Shared::new(config.clone(), listener.bound, tls, arbiter, inputs, commands));
+        let member = found.member(&config, &listener, &clients);
+        let peer = replication::PeerId { node_id: config.node_id, directory_id: member.directory_id };
+        found.saved.iter().for_each(|saved| shared.stored(saved, peer));
         let mut terms = Terms::new(&shared, Arc::clone(&found.storage), clients.clone(), security);
         let last_epoch = match found.single_node_epoch {
-            None if found.has_data => Some(terms.open_first().await?),
+            None if found.has_data => Some(terms.open_first(found.saved.is_some() || found.has_lost_row).await?),
             epoch => epoch,
         };
-        let settings = found.settings(&config, found.member(&config, &listener, &clients), last_epoch);
+        let settings = found.settings(&config, member, last_epoch);
         let mut peer_listener = JoinSet::new();
         for socket in sockets.into_iter().filter_map(Arc::into_inner) {
             peer_listener.spawn(replication::serve(socket, Arc::clone(&shared) as _));
         }
-        let peer = replication::PeerId { node_id: config.node_id, directory_id: settings.member.directory_id };
-        found.saved.iter().for_each(|saved| shared.set_credentials(saved, peer));
         let machine = Machine::new(settings, found.saved, 0);
         let (mut driver, shutdown) = (JoinSet::new(), CancellationToken::new());
-        let running = Driver::new(machine, arbiter, terms, peer, &config);
+        let running = Driver::new(machine, terms, peer, &config);
         driver.spawn(running.run(input_queue, command_queue, peer_listener, shutdown.clone()));
         let observer = BrokerObserver::new(shared.observed.clone(), Some(Arc::clone(&shared) as _));
         Ok((Self { shared, driver, shutdown: shutdown.drop_guard() }, clients, observer))
@@ -120,12 +128,18 @@ impl Member {
 impl Found {
     /// Locks the directory. Data from outside a set is recovered or adopted as by a single node. Blocks.
     fn read(disk: Arc<dyn Disk>, config: &mut BrokerConfig, security: LoadedSecurity) -> Result<Self, MemberError> {
+        saved::restore_meta(&*disk, &config.data_directory);
         let storage = Arc::new(Storage::lock(disk, config, DataDirectory::open_as_member)?);
         let directory = storage.directory.lock();
         let (is_member, was_stopped_cleanly) = (directory.is_member(), directory.was_stopped_cleanly());
         let has_data = directory.has_data().map_err(StartError::from)?;
         drop(directory);
-        let saved = saved::load(&*storage.disk, &config.data_directory, is_member).map_err(StartError::from)?;
+        let (saved, has_lost_row) =
+            match saved::load(&*storage.disk, &config.data_directory, is_member).map_err(StartError::from)? {
+                Loaded::Valid(saved) => (Some(*saved), false),
+                Loaded::Damaged => (None, true),
+                Loaded::Missing => (None, false),
+            };
         if let Some(saved) = &saved {
             storage.directory.lock().join(&saved.row.cluster_id, false).map_err(StartError::from)?;
         }
@@ -135,7 +149,7 @@ impl Found {
             storage.close(&state).map_err(MemberError::Recovery)?;
             single_node_epoch = Some(state.leader_epoch());
         }
-        Ok(Self { storage, saved, has_data, was_stopped_cleanly, single_node_epoch })
+        Ok(Self { storage, saved, has_lost_row, has_data, was_stopped_cleanly, single_node_epoch })
     }
 
     fn member(&self, config: &BrokerConfig, peer: &Listener, clients: &Listeners) -> membership::Member {
@@ -158,6 +172,9 @@ impl Found {
             first_epoch: last_epoch.map_or(0, |epoch| epoch.saturating_add(1)),
             secret: Secret::new(rand::random()),
             stopped_cleanly: self.was_stopped_cleanly || !self.has_data,
+            has_lost_row: self.has_lost_row,
+            protections: protections(config),
+            uses_tls: config.cluster.uses_tls,
             size: config.cluster.size,
             floor: config.floor(),
             elects_uncleanly: config.elects_uncleanly(),
@@ -166,4 +183,25 @@ impl Found {
             lag_time_max_ms: config.cluster.lag_time_max.as_millis() as u64,
         }
     }
+}
+
+/// The security settings that restrict clients. Members compare these texts, so they must not be reworded.
+fn protections(config: &BrokerConfig) -> BTreeSet<String> {
+    let authorization = &config.authorization;
+    let denies_by_default = authorization.is_enabled() && !authorization.allow_if_no_acl;
+    let mut all = vec![
+        ("authorizer.class.name".to_owned(), authorization.is_enabled()),
+        ("allow.everyone.if.no.acl.found=false".to_owned(), denies_by_default),
+    ];
+    let (mut all_authenticate, mut all_use_tls) = (true, true);
+    for name in config.listeners.iter().map(|listener| &listener.name) {
+        let Some(protocol) = config.security_protocol(name) else { continue };
+        let needs_certificate = config.authentication.of_listener(name).client_auth(protocol) == ClientAuth::Required;
+        let (authenticates, uses_tls) = (protocol.uses_sasl() || needs_certificate, protocol.uses_tls());
+        all.extend([(format!("authentication on {name}"), authenticates), (format!("TLS on {name}"), uses_tls)]);
+        (all_authenticate, all_use_tls) = (all_authenticate && authenticates, all_use_tls && uses_tls);
+    }
+    all.push(("authentication on every listener".to_owned(), all_authenticate));
+    all.push(("TLS on every listener".to_owned(), all_use_tls));
+    all.into_iter().filter_map(|(protection, is_set)| is_set.then_some(protection)).collect()
 }

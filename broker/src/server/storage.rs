@@ -34,8 +34,9 @@ use crate::state::BrokerState;
 use crate::storage::data_directory::{DataDirectory, DataDirectoryError};
 use crate::storage::decompression::DecompressionPool;
 use crate::storage::disk::{Disk, OpenFiles, is_out_of_space};
-use crate::storage::journal;
 use crate::storage::log::LogError;
+use crate::storage::names::{APPLIED_CATALOGUE, CATALOGUE_DIRECTORY, partition_of};
+use crate::storage::{discarded, journal};
 
 /// Logs to be closed above which the whole file system is synced instead of each file.
 const SYNCED_ONE_BY_ONE_MAX: usize = 64;
@@ -189,10 +190,29 @@ impl Storage {
     pub(super) fn discard(&self, root: &Path, partitions: &[(Arc<str>, i32)]) -> io::Result<()> {
         for (topic, index) in partitions {
             tracing::warn!(%topic, partition = index, "discarding a damaged log, to copy it from the leader again");
-            self.disk.remove(&root.join(format!("{topic}-{index}")))?;
+            self.discard_log(&root.join(format!("{topic}-{index}")))?;
         }
         self.disk.sync_directory(root)?;
         checkpoints::forget(&*self.disk, root, partitions)
+    }
+
+    /// Deletes all logs, because the catalogue is damaged. It goes last, so that after a crash it is still found to be.
+    pub(super) fn discard_all(&self, root: &Path) -> io::Result<()> {
+        let directories = self.disk.list(root)?.into_iter().filter(|entry| entry.is_directory);
+        let partitions =
+            directories.filter_map(|entry| partition_of(&entry.name).map(|(topic, index)| (topic.into(), index)));
+        self.discard(root, &Vec::from_iter(partitions))?;
+        journal::remove(&*self.disk, root)?;
+        checkpoints::forget_all(&*self.disk, root)?;
+        self.discard_log(&root.join(CATALOGUE_DIRECTORY))?;
+        self.disk.sync_directory(root)?;
+        self.disk.remove(&root.join(APPLIED_CATALOGUE))?;
+        self.disk.sync_directory(root)
+    }
+
+    fn discard_log(&self, directory: &Path) -> io::Result<()> {
+        discarded::keep_segments(&*self.disk, directory);
+        self.disk.remove(directory)
     }
 
     pub(super) fn close(&self, state: &BrokerState) -> Result<(), StopError> {

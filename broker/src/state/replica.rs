@@ -17,6 +17,7 @@ use crate::security::authentication::bootstrap::Users;
 use crate::security::authentication::credentials::SCRAM_KEYS;
 use crate::security::authorizer::{ACL_PREFIX, Authorizer};
 use crate::security::quotas::QUOTA_PREFIX;
+use crate::storage::discarded;
 
 const JOURNAL_RESET_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -33,6 +34,14 @@ impl BrokerState {
     pub(crate) fn refresh_replicas(&self) {
         self.catalogue.replica_log().inspect(|log| log.refresh());
         self.topics.snapshot().all().flat_map(|topic| &topic.partitions).for_each(|partition| partition.refresh());
+    }
+
+    /// Calls [`ReplicaLog::check_tail`] on every log, and returns whether all have passed. Blocks.
+    pub(crate) fn check_tails(&self, known_epoch: i32) -> bool {
+        let topics = self.topics.snapshot();
+        let partitions = topics.all().flat_map(|topic| &topic.partitions);
+        let failed = partitions.filter(|partition| !partition.check_tail(known_epoch)).count();
+        self.catalogue.replica_log().is_none_or(|log| log.check_tail(known_epoch)) && failed == 0
     }
 
     /// Prepares a new leader to serve: applies the rest of its catalogue, and stores the configured SCRAM users. The hub
@@ -79,11 +88,17 @@ impl BrokerState {
             };
             let config =
                 TopicConfig::stored(record.configs.iter().map(|entry| (&entry.name, &entry.value)), &defaults)?;
-            self.free_name(leftovers, &name, gone)?;
+            self.free_name(leftovers, &name, gone, changes.is_rebuilt)?;
             changed.push((name, record, config));
         }
-        let keys = changes.apply()?;
-        deleted.iter().for_each(|topic| self.discard_topic(leftovers, topic));
+        let (is_rebuilt, keys) = (changes.is_rebuilt, changes.apply()?);
+        for topic in &deleted {
+            if is_rebuilt {
+                self.take_out_of_service(leftovers, topic);
+                self.keep_segments(topic);
+            }
+            self.discard_topic(leftovers, topic);
+        }
         self.put_in_service(changed.into_iter().map(|(name, record, config)| self.topic_of(&name, &record, config)));
         Ok(self.reload_entries(&keys)?)
     }
@@ -104,12 +119,21 @@ impl BrokerState {
         leftovers: &mut Leftovers,
         name: &str,
         earlier: Option<Arc<Topic>>,
+        is_rebuilt: bool,
     ) -> Result<(), TopicChangeError> {
-        if let Some(topic) = earlier {
-            self.take_out_of_service(leftovers, &topic);
+        if let Some(topic) = &earlier {
+            self.take_out_of_service(leftovers, topic);
         }
         self.clear_stale_checkpoints(name)?;
+        earlier.iter().filter(|_| is_rebuilt).for_each(|topic| self.keep_segments(topic));
         self.clear_leftovers(leftovers, name)
+    }
+
+    /// Moves aside the records of a topic that a new copy of the catalogue lacks. An unclean election may have lost it.
+    fn keep_segments(&self, topic: &Topic) {
+        for index in 0..topic.partitions.len() as i32 {
+            discarded::keep_segments(self.partitions.disk(), &self.partition_directory(&topic.name, index));
+        }
     }
 
     /// A topic as its record describes it, with the partitions that are in service already.

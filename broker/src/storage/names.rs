@@ -15,6 +15,8 @@ pub(crate) const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
 pub(crate) const JOURNAL: &str = "pillion.journal";
 /// A replica set member's record of how much of the catalogue is in effect.
 pub(crate) const APPLIED_CATALOGUE: &str = "pillion-catalogue-applied";
+/// A replica set member's copy of the row, with the set's secret.
+pub(crate) const REPLICA_SET: &str = "pillion.replica-set";
 /// The longest name that file systems accept.
 const FILE_NAME_BYTES_MAX: usize = 255;
 

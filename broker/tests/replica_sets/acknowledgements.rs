@@ -29,9 +29,9 @@ fn delete_records(client: &mut Client, timeout_ms: i32) -> (i16, i64) {
 fn writes_are_refused_below_min_insync_replicas_and_reads_continue() {
     let mut set = Set::formed(3, &STABLE);
     let mut client = set.leader_client();
-    for (topic, configured, effective) in [("lowered", "1", "2"), ("raised", "3", "3"), ("impossible", "9", "3")] {
+    for (topic, configured) in [("lowered", "1"), ("raised", "3"), ("impossible", "9")] {
         create_topic(&mut client, topic, 1, &[("min.insync.replicas", configured)]);
-        assert_eq!(setting(&mut client, (2, topic), "min.insync.replicas"), effective);
+        assert_eq!(setting(&mut client, (2, topic), "min.insync.replicas"), configured);
         assert_eq!(produce(&mut client, topic, 0, batch(&["a"])).error_code, 0);
     }
     assert_eq!(client.call(&FindCoordinatorRequest::default(), 3).error_code, 0);

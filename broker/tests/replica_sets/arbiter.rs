@@ -16,6 +16,11 @@ impl MemoryArbiter {
         Self(Mutex::new(State { stored, is_down: false }))
     }
 
+    /// A physical copy, on the same timeline.
+    pub(crate) fn copy(&self) -> Self {
+        Self(Mutex::new(State { stored: self.0.lock().stored.clone(), is_down: false }))
+    }
+
     pub(crate) fn set_down(&self, is_down: bool) {
         self.0.lock().is_down = is_down;
     }

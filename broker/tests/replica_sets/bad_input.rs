@@ -62,16 +62,16 @@ fn a_second_node_with_a_running_members_id_is_refused() {
 }
 
 #[test]
-fn a_members_directory_needs_its_set_and_an_intact_row() {
+fn a_members_directory_needs_its_set_and_a_known_format() {
     let mut set = Set::formed(2, &[]);
     set.stop(2);
     let single = TestBroker::try_start(Arc::new(set.machine(2).clone()), set.config(2));
     let error = causes::text(&single.err().expect("the start fails"));
     assert!(error.contains("Start with --cluster"), "{error}");
 
-    set.disk(2).flip_bit(Path::new(DATA).join(ROW_FILE), 40, 0).expect("the row is stored");
+    set.disk(2).flip_bit(Path::new(DATA).join(ROW_FILE), 0, 1).expect("the row is stored");
     let error = start_error(&set, 2, &[]);
-    assert!(error.contains(ROW_FILE) && error.contains("damaged"), "{error}");
+    assert!(error.contains(ROW_FILE) && error.contains("newer pillion"), "{error}");
 }
 
 #[test]

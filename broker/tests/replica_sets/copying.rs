@@ -46,6 +46,7 @@ fn an_old_leader_truncates_the_records_that_were_never_committed() {
     set.start(leader);
     client_of_copy(&set, leader);
     assert_eq!(set.values(), ["committed", "later"]);
+    assert!(set.has_discarded(leader, "uncommitted"));
     set.await_equal_replicas();
 }
 

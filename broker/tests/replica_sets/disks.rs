@@ -4,7 +4,9 @@ use std::path::Path;
 
 use pillion_broker::Disk;
 
+use crate::recovery::delete_records;
 use crate::set::{DATA, Set};
+use crate::support::{Client, batch, create_topic, delete_topic, produce};
 
 const PARTITION: &str = "/data/orders-0";
 
@@ -43,7 +45,7 @@ fn a_leader_whose_disk_is_nearly_full_hands_over() {
     let fill = |set: &Set, node| {
         set.disk(node).fill_after(8 << 20);
         // The free space is read again at most a second after the last time, when a producer needs it.
-        let is_refused = || set.try_produce(node, crate::support::batch(&["before"])).is_none_or(|(code, _)| code != 0);
+        let is_refused = || set.try_produce(node, batch(&["before"])).is_none_or(|(code, _)| code != 0);
         set.wait_for("a refusal", || is_refused().then_some(()));
     };
     hands_over(&[("log.min.free.bytes", "16777216")], fill, |set, node, ()| set.disk(node).set_capacity(1 << 40));
@@ -91,4 +93,22 @@ fn a_leader_that_cannot_serve_a_copy_hands_over_and_copies_the_log_again() {
     set.await_equal_replicas();
     set.await_in_sync(&[1, 2, 3]);
     assert_eq!(set.values(), ["first", "second"]);
+}
+
+#[test]
+fn a_full_follower_frees_the_space_of_deleted_records_and_rejoins() {
+    let deletions: [fn(&mut Client); 2] =
+        [|client| delete_topic(client, "large"), |client| delete_records(client, "large", -1)];
+    for delete in deletions {
+        let set = Set::formed(3, &[("log.min.free.bytes", "0")]);
+        let (follower, mut client) = (set.followers()[0], set.leader_client());
+        create_topic(&mut client, "large", 1, &[]);
+        set.disk(follower).fill_after(2 << 20);
+        let value = "x".repeat(200_000);
+        (0..15).for_each(|_| assert_eq!(produce(&mut client, "large", 0, batch(&[&value])).error_code, 0));
+        set.wait_for("the full disk", || set.status(follower).log_failure);
+        set.await_in_sync(&Vec::from_iter((1..=3).filter(|node| *node != follower)));
+        delete(&mut client);
+        set.await_in_sync(&[1, 2, 3]);
+    }
 }

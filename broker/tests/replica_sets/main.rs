@@ -1,5 +1,6 @@
 //! Whole replica sets in one process: members on simulated disks, real sockets, and an arbiter in memory.
 
+mod access;
 mod acknowledgements;
 mod arbiter;
 mod bad_input;
@@ -24,6 +25,7 @@ mod interruptions;
 mod machine;
 mod membership;
 mod power_cuts;
+mod recovery;
 mod set;
 #[path = "../groups_over_sockets/share/consumer.rs"]
 #[allow(dead_code, reason = "shared with the tests of share groups, which use the rest")]

@@ -88,7 +88,7 @@ fn an_old_row_after_a_failover_of_the_arbiter_is_repaired() {
 }
 
 #[test]
-fn an_operator_repairs_a_lost_row_and_a_wiped_member_then_joins() {
+fn two_members_repair_a_lost_row_and_a_wiped_member_then_joins() {
     let mut set = Set::formed(3, &[]);
     set.produce("kept");
     let wiped = set.followers()[0];
@@ -98,12 +98,20 @@ fn an_operator_repairs_a_lost_row_and_a_wiped_member_then_joins() {
     set.arbiter.fail_over_to(None);
     set.wait_for("the placeholder", || set.arbiter.row());
     set.start(wiped);
-    set.wait_for("the wait", || set.status(wiped).arbiter_problem.filter(|it| it.contains("has lost")));
-    // A command that has timed out may still take effect.
-    let is_repaired =
-        || set.execute(ReplicaSetCommand::Repair).err().is_none_or(|it| it.to_string().contains("current"));
-    set.wait_for("the repair", || is_repaired().then_some(()));
     set.await_in_sync(&[1, 2, 3]);
+    assert_eq!(set.values(), ["kept"]);
+}
+
+#[test]
+fn an_operator_repairs_the_row_of_a_pair_that_has_lost_a_member() {
+    let mut set = Set::formed(2, &[]);
+    set.stop(2);
+    set.produce("kept");
+    set.arbiter.fail_over_to(set.arbiter.row());
+    let loss = set.wait_for("the warning", || set.possible_loss(ReplicaSetCommand::Repair));
+    assert!(loss.contains("Nodes [2] do not respond"), "{loss}");
+    set.execute(ReplicaSetCommand::Repair).expect("the other member is lost");
+    set.await_in_sync(&[1]);
     assert_eq!(set.values(), ["kept"]);
 }
 
@@ -147,6 +155,8 @@ fn an_unclean_election_loses_the_records_that_its_leader_lacks() {
     set.produce("lost");
     set.stop(leader);
     set.start(follower);
+    let loss = set.wait_for("the warning", || set.possible_loss(ReplicaSetCommand::ElectUnclean { node_id: follower }));
+    assert!(loss.contains(&format!("Nodes [{leader}] do not respond")) && loss.contains("orders-0  "), "{loss}");
     set.wait_for("the election", || set.execute(ReplicaSetCommand::ElectUnclean { node_id: follower }).ok());
     set.produce("new");
 
@@ -154,5 +164,5 @@ fn an_unclean_election_loses_the_records_that_its_leader_lacks() {
     set.await_in_sync(&[1, 2]);
     set.await_equal_replicas();
     assert_eq!(set.values(), ["shared", "new"]);
-    assert!(set.status(leader).unclean_epoch.is_some());
+    assert!(set.status(leader).unclean_epoch.is_some() && set.has_discarded(leader, "lost"));
 }

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, Ordering};
 
 use bytes::Bytes;
 use pillion_broker::{
-    Broker, BrokerConfig, BrokerObserver, Disk, MemberError, ReplicaSet, ReplicaSetAdmin, ReplicaSetCommand,
+    Broker, BrokerConfig, BrokerObserver, Disk, Entry, MemberError, ReplicaSet, ReplicaSetAdmin, ReplicaSetCommand,
     ReplicaSetError, ReplicaSetStatus, RunningBroker, SimulatedDisk,
 };
 use pillion_wire::messages::ProduceRequest;
@@ -158,6 +158,11 @@ impl Set {
         host.machine = host.machine.clone().rebooted();
     }
 
+    /// Changes a setting of the members that start from now on.
+    pub(crate) fn configure(&mut self, key: &str, value: &str) {
+        self.settings.push((key.to_owned(), value.to_owned()));
+    }
+
     /// Gives a stopped node an empty disk.
     pub(crate) fn wipe(&mut self, node: i32) {
         self.host(node).machine = Machine::new();
@@ -240,9 +245,25 @@ impl Set {
 
     /// Runs a command as `pillion cluster` does.
     pub(crate) fn execute(&self, command: ReplicaSetCommand) -> Result<(), ReplicaSetError> {
+        let attempt = || self.execute_on(&self.arbiter, command);
+        attempt().or_else(|error| if error.is_unproven() { attempt() } else { Err(error) })
+    }
+
+    pub(crate) fn execute_on(
+        &self,
+        arbiter: &MemoryArbiter,
+        command: ReplicaSetCommand,
+    ) -> Result<(), ReplicaSetError> {
         let config = self.config(1);
-        runtime("admin")
-            .block_on(async { ReplicaSetAdmin::connect(&*self.arbiter, &config).await?.execute(command).await })
+        runtime("admin").block_on(async { ReplicaSetAdmin::connect(arbiter, &config).await?.execute(command).await })
+    }
+
+    /// What `pillion cluster` would show before it runs a command.
+    pub(crate) fn possible_loss(&self, command: ReplicaSetCommand) -> Option<String> {
+        let config = self.config(1);
+        let admin =
+            async { ReplicaSetAdmin::connect_read_only(&*self.arbiter, &config).await.expect("there is a row") };
+        runtime("admin").block_on(async { admin.await.possible_loss(command).await })
     }
 
     /// One attempt to produce to partition 0 with `acks=all`: the error code and the offset, if there is a response.
@@ -268,6 +289,28 @@ impl Set {
         values
     }
 
+    /// Whether a node keeps a discarded record with this value.
+    pub(crate) fn has_discarded(&self, node: i32, value: &str) -> bool {
+        let files = files(self.disk(node), &Path::new(DATA).join("pillion-discarded"));
+        files.values().any(|content| content.windows(value.len()).any(|bytes| bytes == value.as_bytes()))
+    }
+
+    /// The files of an idle or stopped node, as a volume snapshot has them.
+    pub(crate) fn snapshot(&self, node: i32) -> BTreeMap<PathBuf, Vec<u8>> {
+        files(self.disk(node), Path::new(DATA))
+    }
+
+    /// Gives a stopped node the files of a snapshot.
+    pub(crate) fn restore(&mut self, node: i32, snapshot: &BTreeMap<PathBuf, Vec<u8>>) {
+        self.wipe(node);
+        let disk = self.disk(node);
+        for (path, content) in snapshot {
+            disk.create_directory(path.parent().expect("it is in a directory")).expect("there is room");
+            disk.replace_small(path, content).expect("there is room");
+        }
+        disk.sync_all(Path::new(DATA)).expect("the disk works");
+    }
+
     /// Waits until every running member has the same batches in every log, the catalogue included.
     pub(crate) fn await_equal_replicas(&self) {
         self.wait_for("equal replicas", || {
@@ -276,6 +319,14 @@ impl Set {
             (!replicas[0].is_empty() && replicas.iter().all(|replica| *replica == replicas[0])).then_some(())
         });
     }
+}
+
+fn files(disk: &SimulatedDisk, directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let read = |entry: Entry| match entry.is_directory {
+        true => files(disk, &entry.path),
+        false => disk.read_small(&entry.path, 1 << 30).ok().flatten().map(|it| (entry.path, it)).into_iter().collect(),
+    };
+    disk.list(directory).expect("the disk works").into_iter().flat_map(read).collect()
 }
 
 /// The batches of each log that has any; `None` if a file went away meanwhile.

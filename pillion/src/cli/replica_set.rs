@@ -1,11 +1,12 @@
 //! `pillion cluster`: shows and changes a replica set. Its row in PostgreSQL provides the members' addresses and the
 //! secret that they require.
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
+use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
-use pillion_broker::{MemberStatus, ReplicaSetAdmin, ReplicaSetCommand, ReplicaSetStatus};
+use pillion_broker::{Arbiter, BrokerConfig, MemberStatus, ReplicaSetAdmin, ReplicaSetCommand, ReplicaSetStatus};
 use serde_json::json;
 
 use super::flags::{ConfigurationFlags, ReplicaSetFlags};
@@ -13,6 +14,12 @@ use super::process::{self, Kind};
 use super::text::{Table, or_dash, write_columns, write_json};
 use crate::arbiter::PostgresArbiter;
 use crate::config::{Parts, replica_set_access};
+
+/// The attempts to leave a proof in the row, which a change of the set may remove before a member has read it.
+const PROOF_ATTEMPTS: usize = 3;
+/// How long `repair` waits for the members to insert a row that the database has lost, in steps.
+const ROW_POLLS: usize = 100;
+const ROW_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Show and change a replica set: two or three brokers that hold the same data
 #[derive(Debug, Args)]
@@ -27,6 +34,7 @@ To form a set, start each node with its own node.id and addresses that the other
 The first node keeps its data, and the others start with empty data directories.
 
 These commands read the set's row in PostgreSQL, and connect to the members' cluster.listener.
+All but status also write to the row, to prove that the database is the members' and not a copy.
 They take cluster.name and the TLS settings from --config, --set and PILLION_* variables.")]
 pub(super) struct Arguments {
     #[command(subcommand)]
@@ -71,9 +79,12 @@ enum Command {
 Examples:
   pillion cluster repair
 
-The set repairs its row by itself once every member responds. Use this command only if the missing
-members are stopped: records that only they have are lost.")]
+The set repairs its row by itself when that loses nothing. Use this command after the database was
+moved or recreated, or if the missing members are lost: records that only they have are lost too.")]
     Repair {
+        /// Do not ask before records are lost
+        #[arg(short, long)]
+        yes: bool,
         #[command(flatten)]
         flags: Flags,
     },
@@ -82,14 +93,17 @@ members are stopped: records that only they have are lost.")]
 Examples:
   pillion cluster elect 2 --unclean
 
-Use it only if every in-sync member is lost. If the member lacks published outbox events, its
-connector stops and explains how to continue.")]
+Use it only if the members that the set waits for are lost. If the member lacks published outbox
+events, its connector stops and explains how to continue.")]
     Elect {
         /// The member's node.id
         node: i32,
         /// Accept the loss of acknowledged records
         #[arg(long = "unclean", required = true)]
         _unclean: bool,
+        /// Do not ask before records are lost
+        #[arg(short, long)]
+        yes: bool,
         #[command(flatten)]
         flags: Flags,
     },
@@ -108,6 +122,7 @@ struct Flags {
 
 impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
+        let is_confirmed = matches!(self.command, Command::Repair { yes: true, .. } | Command::Elect { yes: true, .. });
         let (flags, command, done, node) = match self.command {
             Command::Status { flags } => return process::run(Kind::Tool, status(&flags)),
             Command::Switchover { to, flags } => (flags, ReplicaSetCommand::Switchover { to }, "switched over to", to),
@@ -115,14 +130,29 @@ impl Arguments {
             Command::Remove { node, flags } => {
                 (flags, ReplicaSetCommand::Remove { node_id: node }, "removed", Some(node))
             }
-            Command::Repair { flags } => (flags, ReplicaSetCommand::Repair, "repaired", None),
+            Command::Repair { flags, .. } => (flags, ReplicaSetCommand::Repair, "repaired", None),
             Command::Elect { node, flags, .. } => {
                 (flags, ReplicaSetCommand::ElectUnclean { node_id: node }, "elected", Some(node))
             }
         };
         process::run(Kind::Tool, async {
-            let admin = flags.connect().await?;
-            admin.execute(command).await?;
+            let (arbiter, config) = flags.access()?;
+            if command == ReplicaSetCommand::Repair {
+                await_row(&arbiter).await?;
+            }
+            let admin = ReplicaSetAdmin::connect_read_only(&arbiter, &config).await?;
+            if let Some(loss) = admin.possible_loss(command).await {
+                confirm(&loss, is_confirmed)?;
+            }
+            for attempt in 1..=PROOF_ATTEMPTS {
+                match ReplicaSetAdmin::connect(&arbiter, &config).await?.execute(command).await {
+                    Err(error) if error.is_unproven() && attempt < PROOF_ATTEMPTS => {}
+                    outcome => {
+                        outcome?;
+                        break;
+                    }
+                }
+            }
             let (node, unnamed) = match command {
                 ReplicaSetCommand::Switchover { to: None } => {
                     (admin.status().await.ok().and_then(|status| status.leader), "another member")
@@ -143,7 +173,7 @@ impl Arguments {
 }
 
 impl Flags {
-    async fn connect(&self) -> Result<ReplicaSetAdmin> {
+    fn access(&self) -> Result<(PostgresArbiter, BrokerConfig)> {
         let parts = Parts { broker: true, connector: false };
         let layers = self.configuration.layers(parts, |layers| self.replica_set.add_to(layers));
         let (url, config) = replica_set_access(layers)?;
@@ -151,26 +181,59 @@ impl Flags {
             "no replica set is configured; pass --cluster postgresql://user:password@host:port/database, set \
              PILLION_CLUSTER, or pass a member's file with --config. For any other cluster, use `pillion status`",
         )?;
-        Ok(ReplicaSetAdmin::connect(&PostgresArbiter::of_operator(url, &config), &config).await?)
+        Ok((PostgresArbiter::of_operator(url, &config), config))
     }
 }
 
+/// Creates a missing table, and gives the members time to insert their row. The caller reports any error of reading.
+async fn await_row(arbiter: &PostgresArbiter) -> Result<()> {
+    for poll in 0..ROW_POLLS {
+        if !arbiter.read().await.is_ok_and(|reading| reading.row.is_none()) {
+            break;
+        }
+        if poll == 0 {
+            arbiter.create_table().await?;
+        }
+        tokio::time::sleep(ROW_POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// Shows what a command would lose, and asks if there is a terminal.
+fn confirm(loss: &str, is_confirmed: bool) -> Result<()> {
+    eprintln!("{loss}");
+    if !is_confirmed && io::stdin().is_terminal() && io::stderr().is_terminal() {
+        eprint!("Continue? [y/N] ");
+        let mut answer = String::new();
+        io::stdin().read_line(&mut answer)?;
+        ensure!(["y", "yes"].contains(&&*answer.trim().to_ascii_lowercase()), "nothing was changed");
+    }
+    Ok(())
+}
+
 async fn status(flags: &Flags) -> Result<()> {
-    let status = flags.connect().await?.status().await?;
+    let (arbiter, config) = flags.access()?;
+    let status = ReplicaSetAdmin::connect_read_only(&arbiter, &config).await?.status().await?;
     let mut stdout = io::stdout().lock();
     if flags.json {
         return Ok(write_json(&mut stdout, &serde_json::to_value(&status)?)?);
     }
     let blocked = "blocked until a silent in-sync member returns or can be removed from the in-sync set";
+    let waiting = format!("nodes {:?}, which may have acknowledged records that the others lack", status.waiting_for);
+    let weaker = status.members.iter().filter(|member| !member.missing_security_settings.is_empty());
+    let weaker = weaker.map(|it| format!("node {} lacks {}", it.node_id, it.missing_security_settings.join(", ")));
+    let weaker = weaker.reduce(|all, one| format!("{all}; {one}"));
     let facts = [
         ("Replica set", Some(format!("{}, as node {} sees it", status.name, status.node_id))),
         ("Leader", Some(status.leader.map_or_else(|| "none".to_owned(), |node| format!("node {node}")))),
+        ("Waiting for", (!status.waiting_for.is_empty()).then_some(waiting)),
         ("Epoch", Some(status.epoch.to_string())),
         ("Preferred leader", status.preferred_leader.map(|node| format!("node {node}"))),
         ("Unclean election", status.unclean_epoch.map(|epoch| format!("in epoch {epoch}"))),
         ("min.insync.replicas", Some(status.min_in_sync_replicas.to_string())),
         ("Commits", status.commits_blocked.then(|| blocked.to_owned())),
         ("PostgreSQL", Some(status.arbiter_problem.clone().unwrap_or_else(|| "ok".to_owned()))),
+        ("Weaker security", weaker),
         ("Disk", status.log_failure.clone()),
     ];
     let facts: Vec<_> = facts.into_iter().filter_map(|(name, value)| Some(vec![name.to_owned(), value?])).collect();

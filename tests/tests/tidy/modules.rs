@@ -58,7 +58,7 @@ const ORDERS: &[Order] = &[
     Order { folder: "broker/src/metadata/", modules: &["checkpoints", "catalogue"] },
     Order {
         folder: "broker/src/storage/",
-        modules: &["journal", "log", "data_directory", "decompression", "disk", "names"],
+        modules: &["journal", "log", "discarded", "data_directory", "decompression", "disk", "names"],
     },
     Order {
         folder: "cdc/src/",

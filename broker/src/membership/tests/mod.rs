@@ -1,5 +1,6 @@
 //! Whole replica sets of real state machines, in a model of their logs, disks, network and arbiter.
 
+mod accidents;
 mod model;
 mod scenarios;
 mod search;

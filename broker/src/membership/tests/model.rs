@@ -3,7 +3,8 @@
 //! A record counts as committed as soon as any leader could acknowledge or show it. The properties are that no leader
 //! of the same or a later epoch lacks a committed record, that fewer lost disks than the floor lose none, that a
 //! follower has what it acknowledges, and that an epoch has one leader.
-//! An epoch that the row marks as unclean voids the earlier commits.
+//! An epoch that the row marks as unclean voids the earlier commits. After a disk has gone back, the records that no
+//! in-sync member has any more are void too.
 
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
@@ -36,6 +37,20 @@ pub(super) enum Mutation {
     NoRepair,
     /// A wiped member keeps its directory id.
     DirectoryIdReused,
+    /// A restarted member is taken to be verified.
+    NoRecovery,
+    /// An unverified member drops others from the in-sync set when it is elected.
+    ShrinkBeforeRecovery,
+    /// A recovery does without any member that it cannot reach.
+    DonorNotAwaited,
+    /// A recovery takes the longer log, whatever the epochs.
+    EpochsNotCompared,
+    /// A donor responds while it still follows an earlier leader.
+    DonorNotFenced,
+    /// A follower is verified when it connects.
+    VerifiedEarly,
+    /// A leader verifies a follower although it was deposed before that follower started.
+    VerifiedByDeposedLeader,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -62,11 +77,17 @@ pub(super) enum Input {
     Refused(u8),
     Progress {
         epoch: i32,
+        is_idle: bool,
         followers: [Option<(u32, bool, bool)>; HOSTS],
     },
     Resigned(i32),
     LogFailed,
     LogRecovered,
+    DiskFull,
+    InDoubt,
+    SourcesChecked(bool),
+    Verified(i32),
+    Compared(i32, Option<Standing>, bool),
     Floor(u8),
     Command(Command),
     Shutdown,
@@ -99,6 +120,8 @@ pub(super) struct Swap {
 pub(super) enum Call {
     Read,
     Swap(Swap),
+    /// The expected row and the new one.
+    Amend(Id, Id),
     WasRead(Option<Server>),
     WasSwapped(Option<SwapOutcome>),
 }
@@ -140,6 +163,8 @@ pub(super) struct Host {
     pub(super) call: Option<Call>,
     /// The hosts that a status is to be sent to.
     pub(super) sends: u8,
+    /// A comparison that is due: the donor's host, the epoch, and whether the donor is in sync.
+    pub(super) comparison: Option<(u8, i32, bool)>,
 }
 
 /// A whole state of the model.
@@ -159,6 +184,7 @@ pub(super) struct World {
     /// Pairs of epoch and leader.
     leaders: Id,
     pub(super) lost_disks: u8,
+    pub(super) has_gone_back: bool,
     pub(super) violation: Option<Violation>,
 }
 
@@ -218,6 +244,9 @@ fn settings(host: usize, size: usize, floor: usize) -> Settings {
         first_epoch: 1,
         secret: Secret::new([host as u8; 32]),
         stopped_cleanly: true,
+        has_lost_row: false,
+        protections: Default::default(),
+        uses_tls: false,
         size,
         floor,
         elects_uncleanly: false,
@@ -243,6 +272,7 @@ impl Model {
             unclean_epoch: None,
             leaders: empty,
             lost_disks: 0,
+            has_gone_back: false,
             violation: None,
         };
         let configured = if mutation == Some(Mutation::NoFloor) { 1 } else { floor };
@@ -292,6 +322,9 @@ impl Model {
         self.memo.as_mut().map(|memo| memo.starts.insert(key, machine));
         self.world.hosts[host].machine = Some(machine);
         self.feed(host, Input::Tick);
+        if self.has(Mutation::NoRecovery) || self.has(Mutation::ShrinkBeforeRecovery) {
+            self.feed(host, Input::Verified(i32::MAX));
+        }
     }
 
     /// Ends the process. Without power, a leader also loses the records that it has not synced.
@@ -323,6 +356,32 @@ impl Model {
         if !is_kept && !is_alone && self.world.lost_disks < self.floor {
             self.world.violation = Some(Violation::LostRecord);
         }
+        self.void_lost_records();
+    }
+
+    /// Ends the process, and leaves its disk with an older log and row, and no evidence of that.
+    pub(super) fn go_back(&mut self, host: usize, log: Id, saved: Option<Id>) {
+        self.crash(host, false);
+        (self.world.hosts[host].log, self.world.hosts[host].saved) = (log, saved);
+        (self.world.lost_disks, self.world.has_gone_back) = (self.world.lost_disks + 1, true);
+        self.void_lost_records();
+    }
+
+    /// The host's log without its last `count` records.
+    pub(super) fn shortened(&mut self, host: usize, count: usize) -> Id {
+        self.logs.change(self.world.hosts[host].log, |log| log.truncate(log.len().saturating_sub(count))).0
+    }
+
+    fn void_lost_records(&mut self) {
+        let row = self.world.primary.row.and_then(|row| Row::decode(self.rows.get(row)));
+        let Some((row, _)) = row.filter(|_| self.world.has_gone_back) else { return };
+        let committed = self.logs.get(self.world.committed);
+        let shared = |node_id: NodeId| {
+            let log = self.logs.get(self.world.hosts[node_id as usize].log);
+            log.iter().zip(committed).take_while(|(own, committed)| own == committed).count()
+        };
+        let kept = row.electable().map(shared).max().unwrap_or(0);
+        self.world.committed = self.logs.change(self.world.committed, |committed| committed.truncate(kept)).0;
     }
 
     /// Promotes a standby that has `row`.
@@ -349,6 +408,15 @@ impl Model {
         self.world.hosts[host].call = match self.world.hosts[host].call {
             Some(Call::Read) => Some(Call::WasRead(server)),
             Some(Call::Swap(swap)) => Some(Call::WasSwapped(self.swap(swap, is_on_old_primary))),
+            Some(Call::Amend(stored, row)) => {
+                let World { primary, old_primary, .. } = &mut self.world;
+                let server = if is_on_old_primary { old_primary.as_mut() } else { Some(primary) };
+                Some(Call::WasSwapped(server.map(|server| {
+                    let is_expected = server.row.is_some_and(|found| self.rows.get(found) == self.rows.get(stored));
+                    server.row = if is_expected { Some(row) } else { server.row };
+                    if is_expected { SwapOutcome::Written } else { SwapOutcome::Conflict }
+                })))
+            }
             other => other,
         };
     }
@@ -361,6 +429,7 @@ impl Model {
                 self.world.late_swap = Some(swap);
                 Some(Call::WasSwapped(None))
             }
+            Some(Call::Amend(..)) => Some(Call::WasSwapped(None)),
             other => other,
         };
     }
@@ -431,6 +500,7 @@ impl Model {
         let (own, source) = (self.logs.get(self.world.hosts[host].log), self.logs.get(self.world.hosts[leader].log));
         let shared = own.iter().zip(source).take_while(|(own, source)| own.0 == source.0).count();
         let end = source.len().min(shared + count);
+        let is_verified = end == source.len() || self.has(Mutation::VerifiedEarly);
         let acknowledged = &mut lead.acknowledged[node_id as usize];
         let at_end_ms = acknowledged.filter(|_| end < source.len()).map_or(self.now_ms as u32, |(_, time)| time);
         *acknowledged = Some((end as u32, at_end_ms));
@@ -444,7 +514,36 @@ impl Model {
         if is_acknowledged {
             self.world.hosts[leader].term = Term::Lead(lead);
             self.commit(leader);
+            if is_verified {
+                self.feed(
+                    host,
+                    Input::Verified(if self.has(Mutation::VerifiedByDeposedLeader) { i32::MAX } else { epoch }),
+                );
+            }
         }
+    }
+
+    /// Carries out a comparison that is due.
+    pub(super) fn compare(&mut self, host: usize) {
+        let Some((donor, epoch, is_in_sync)) = self.world.hosts[host].comparison.take() else { return };
+        let donor = usize::from(donor);
+        let is_fenced = |view: &View| {
+            let is_leading = matches!(self.world.hosts[donor].term, Term::Lead(_));
+            (view.epoch == epoch && !is_leading) || self.has(Mutation::DonorNotFenced)
+        };
+        let view = (donor < HOSTS && !self.is_cut(host, donor) && !self.is_cut(donor, host)).then(|| self.view(donor));
+        let Some(view) = view.flatten().filter(is_fenced) else {
+            let standing = self.has(Mutation::DonorNotAwaited).then_some(Standing::Unverified);
+            return self.feed(host, Input::Compared(epoch, standing, false));
+        };
+        let [own, theirs] = [host, donor].map(|host| self.logs.get(self.world.hosts[host].log));
+        let rank =
+            |log: &Log| (log.last().filter(|_| !self.has(Mutation::EpochsNotCompared)).map(|last| last.0), log.len());
+        let is_later = rank(theirs) > rank(own) && (is_in_sync || theirs.starts_with(own));
+        if is_later {
+            self.world.hosts[host].log = self.world.hosts[donor].log;
+        }
+        self.feed(host, Input::Compared(epoch, Some(view.standing), is_later));
     }
 
     pub(super) fn report_progress(&mut self, host: usize) {
@@ -455,7 +554,10 @@ impl Model {
             let (length, at_end_ms) = acknowledged.or(is_ungated.then_some((0, 0)))?;
             Some((self.now_ms as u32 - at_end_ms, length >= lead.synced, length == end || is_ungated))
         });
-        self.feed(host, Input::Progress { epoch: lead.epoch, followers });
+        self.feed(
+            host,
+            Input::Progress { epoch: lead.epoch, is_idle: self.memo.is_none() && lead.synced == end, followers },
+        );
     }
 
     /// Moves a serving leader's high watermark, and checks the properties.
@@ -502,6 +604,11 @@ impl Model {
         });
         self.world.hosts[host].machine = Some(next);
         outputs.iter().for_each(|output| self.carry_out(host, output));
+        let is_swap = |output: &Output| matches!(output, Output::Call(Call::Swap(_), _));
+        if self.has(Mutation::ShrinkBeforeRecovery) && self.world.hosts[host].starts > 1 && outputs.iter().any(is_swap)
+        {
+            self.feed(host, Input::InDoubt);
+        }
     }
 
     fn event(&self, input: Input) -> Event {
@@ -519,17 +626,22 @@ impl Model {
                 dialed: dialed.map(|host| address(host.into())),
             },
             Input::Refused(host) => Event::Refused { address: address(host.into()) },
-            Input::Progress { epoch, followers } => {
+            Input::Progress { epoch, is_idle, followers } => {
                 let followers = followers.iter().zip(0..).filter_map(|(follower, node_id)| {
                     let (lag_ms, is_caught_up, is_at_log_end) = (*follower)?;
                     let lag_ms = lag_ms.into();
                     Some(FollowerProgress { node_id, lag_ms, is_nearly_caught_up: true, is_caught_up, is_at_log_end })
                 });
-                Event::Progress { epoch, followers: followers.collect() }
+                Event::Progress { epoch, is_idle, followers: followers.collect() }
             }
             Input::Resigned(epoch) => Event::Resigned { epoch },
             Input::LogFailed => Event::LogFailed,
             Input::LogRecovered => Event::LogRecovered,
+            Input::DiskFull => Event::DiskFull,
+            Input::SourcesChecked(are_reachable) => Event::SourcesChecked(Some(are_reachable)),
+            Input::InDoubt => Event::InDoubt,
+            Input::Verified(epoch) => Event::Verified { epoch },
+            Input::Compared(epoch, standing, has_copied) => Event::Compared { epoch, standing, has_copied },
             Input::Floor(floor) => Event::Reconfigured { floor: floor.into(), elects_uncleanly: false },
             Input::Command(command) => Event::Command { id: 0, command },
             Input::Shutdown => Event::Shutdown,
@@ -542,6 +654,10 @@ impl Model {
             Action::Swap { expected_version, row } => {
                 let in_sync = mask(&Row::decode(&row).expect("a machine writes valid rows").0.in_sync);
                 Output::Call(Call::Swap(Swap { expected_version, row: self.rows.add(row) }), in_sync)
+            }
+            Action::Amend { stored, document } => {
+                let row = self.rows.add(ArbiterRow { document, ..stored.clone() });
+                Output::Call(Call::Amend(self.rows.add(stored), row), u8::MAX)
             }
             Action::Store(saved) => Output::Store(self.saved.add(*saved)),
             Action::Send { address, .. } => Output::Send(host_at(&address)),
@@ -577,9 +693,12 @@ impl Model {
             (Output::Other(Action::Settled), Term::Lead(_)) => {}
             (Output::Other(Action::Lead { epoch }), _) => self.lead(host, *epoch),
             (Output::Other(Action::Follow { address, epoch, .. }), term) => {
-                *term = Term::Follow { host: host_at(address), epoch: *epoch };
+                (*term, own.comparison) = (Term::Follow { host: host_at(address), epoch: *epoch }, None);
             }
-            (Output::Other(Action::Idle), term) => *term = Term::Idle,
+            (Output::Other(Action::Idle), term) => (*term, own.comparison) = (Term::Idle, None),
+            (Output::Other(Action::Compare(donor)), Term::Idle) => {
+                own.comparison = Some((host_at(&donor.address), donor.epoch, donor.is_in_sync));
+            }
             (Output::Other(Action::Rebuild), Term::Idle) => self.lose_log(host),
             (Output::Other(action @ (Action::Answer { .. } | Action::Stop | Action::Halt(_))), _) => {
                 self.notices.extend(self.memo.is_none().then(|| (host, action.clone())));

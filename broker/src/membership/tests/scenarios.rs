@@ -7,12 +7,12 @@ use super::simulation::Simulation;
 use crate::membership::event::Refusal;
 use crate::membership::*;
 
-fn formed(size: usize, floor: usize) -> Simulation {
+pub(super) fn formed(size: usize, floor: usize) -> Simulation {
     formed_with(size, floor, |_| {})
 }
 
 /// A set that node 0 leads, with one committed record.
-fn formed_with(size: usize, floor: usize, configure: fn(&mut Settings)) -> Simulation {
+pub(super) fn formed_with(size: usize, floor: usize, configure: fn(&mut Settings)) -> Simulation {
     let mut set = Simulation::new(size, floor, None, 0);
     set.model.settings.iter_mut().for_each(configure);
     set.form();
@@ -21,20 +21,20 @@ fn formed_with(size: usize, floor: usize, configure: fn(&mut Settings)) -> Simul
 }
 
 impl Simulation {
-    fn view(&self, host: usize) -> View {
+    pub(super) fn view(&self, host: usize) -> View {
         self.model.view(host).expect("the member runs")
     }
 
-    fn kill(&mut self, host: usize) {
+    pub(super) fn kill(&mut self, host: usize) {
         self.model.crash(host, true);
     }
 
-    fn pass(&mut self, timeouts: u64) {
+    pub(super) fn pass(&mut self, timeouts: u64) {
         self.run_until(timeouts, |_| false);
     }
 
     /// Waits until `host` sees a leader serve.
-    fn leader(&mut self, host: usize, timeouts: u64) -> Option<NodeId> {
+    pub(super) fn leader(&mut self, host: usize, timeouts: u64) -> Option<NodeId> {
         self.tick();
         self.run_until(timeouts, |set| set.view(host).leader.is_some());
         self.view(host).leader
@@ -48,14 +48,14 @@ impl Simulation {
         }
     }
 
-    fn assert_whole(&mut self, count: usize) {
+    pub(super) fn assert_whole(&mut self, count: usize) {
         assert!(self.run_until(3, |set| set.is_whole(count)), "{:#?}", self.views().collect::<Vec<_>>());
         assert!(self.commits());
         assert_eq!((self.model.world.violation, self.model.world.unclean_epoch), (None, None));
     }
 
     /// Promotes a standby that lacks the last `lost` rows, and stops the old primary.
-    fn fail_over(&mut self, lost: usize) {
+    pub(super) fn fail_over(&mut self, lost: usize) {
         self.model.fail_over(self.history[self.history.len() - 1 - lost]);
         self.model.world.old_primary = None;
     }
@@ -299,7 +299,8 @@ fn a_directory_with_other_data_is_refused() {
 fn a_duplicate_node_id_is_refused_with_an_empty_or_a_copied_directory() {
     for (node_id, is_copy) in [(0, false), (1, false), (0, true), (1, true)] {
         let mut set = formed(2, 1);
-        let row = set.model.world.primary.row;
+        let version = |set: &Simulation| set.model.world.primary.row.map(|row| set.model.rows.get(row).version);
+        let before = version(&set);
         set.model.settings[3].member.node_id = node_id;
         if is_copy {
             set.model.settings[3].member.directory_id = Uuid::from_u128(node_id as u128);
@@ -308,7 +309,7 @@ fn a_duplicate_node_id_is_refused_with_an_empty_or_a_copied_directory() {
         set.model.start(3);
         assert_eq!(set.refusal(3), Refusal::DuplicateNodeId { node_id, address: format!("host:{node_id}") });
         set.assert_whole(2);
-        assert_eq!(set.model.world.primary.row, row);
+        assert_eq!(version(&set), before);
     }
 }
 
@@ -340,7 +341,7 @@ fn an_advertised_address_that_is_taken_or_unreachable_is_refused() {
 }
 
 #[test]
-fn a_leader_that_nobody_can_reach_is_replaced_by_the_only_other_member() {
+fn a_member_that_nobody_can_reach_is_not_ready_and_does_not_lead() {
     let mut set = formed(3, 2);
     assert_eq!(set.command(0, Command::SetPreferredLeader { node_id: Some(2) }), Ok(()));
     set.kill(2);
@@ -348,8 +349,9 @@ fn a_leader_that_nobody_can_reach_is_replaced_by_the_only_other_member() {
     set.model.start(2);
     set.pass(1);
     set.assert_whole(3);
+    assert!(!set.view(2).is_reachable && set.view(1).is_reachable);
+    assert_eq!(set.command(0, Command::Switchover { to: Some(2) }), Err(CommandError::NotInSync(2)));
     set.kill(0);
-    assert!(set.run_until(1, |set| set.view(2).role == Role::Elected));
     set.assert_whole(2);
     assert_eq!(set.view(2).leader, Some(1));
 }
@@ -388,14 +390,15 @@ fn a_stale_member_is_not_elected_after_a_failover_unless_an_operator_accepts_the
 }
 
 #[test]
-fn a_forced_repair_is_clean_while_fewer_members_than_the_floor_are_missing() {
-    let mut set = formed(3, 2);
-    set.kill(0);
-    set.fail_over(2);
-    set.pass(1);
-    assert_eq!(set.view(1).leader, None);
-    assert_eq!(set.command(1, Command::Repair), Ok(()));
-    set.assert_whole(2);
+fn a_repair_needs_no_operator_while_fewer_members_than_the_floor_are_missing() {
+    for (missing, lost_rows) in [(0, 0), (0, 2), (2, 0), (2, 2)] {
+        let mut set = formed(3, 2);
+        set.kill(missing);
+        set.fail_over(lost_rows);
+        set.assert_whole(2);
+        set.model.start(missing);
+        set.assert_whole(3);
+    }
 }
 
 #[test]
@@ -434,9 +437,11 @@ fn a_wiped_member_waits_for_a_missing_row_instead_of_creating_another_cluster() 
         set.pass(1);
         set.model.start(2);
         set.pass(1);
-        assert_eq!((set.view(2).arbiter, set.model.world.hosts[2].saved), (ArbiterState::Placeholder, None));
-        assert!(set.commits());
-        assert_eq!(set.command(0, Command::Repair), Ok(()));
+        if system_id == 8 {
+            assert_eq!((set.view(2).arbiter, set.model.world.hosts[2].saved), (ArbiterState::Placeholder, None));
+            assert!(set.commits());
+            assert_eq!(set.command(0, Command::Repair), Ok(()));
+        }
         set.assert_whole(3);
     }
 }

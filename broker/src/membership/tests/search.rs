@@ -23,6 +23,8 @@ enum Fault {
     /// The new primary has any row since the start, and the old primary continues.
     Failover,
     Wipe,
+    /// A restart with a log that lacks its last record, or with the disk as it was at the beginning.
+    GoBack,
     LogFailure,
     Switchover,
     Remove,
@@ -32,8 +34,20 @@ enum Fault {
 
 use Fault::*;
 
-const ALL: &[Fault] =
-    &[Cut, LostAck, Crash, UnknownSwap, Failover, Wipe, LogFailure, Switchover, Remove, ForcedRepair, UncleanElection];
+const ALL: &[Fault] = &[
+    Cut,
+    LostAck,
+    Crash,
+    UnknownSwap,
+    Failover,
+    Wipe,
+    GoBack,
+    LogFailure,
+    Switchover,
+    Remove,
+    ForcedRepair,
+    UncleanElection,
+];
 
 #[derive(Debug, Clone, Copy)]
 struct Bounds {
@@ -84,6 +98,7 @@ impl Bounds {
 enum Step {
     Append(usize),
     Fetch(usize),
+    Compare(usize),
     /// Executes the host's call of the arbiter, or else a periodic read.
     Call {
         host: usize,
@@ -97,7 +112,7 @@ enum Step {
     Store(usize),
     Reply(usize),
     Progress(usize),
-    /// The second number is a peer, the number of rows that a failover loses, or 1 for a power loss.
+    /// The second number is a peer, the number of rows that a failover loses, or 1 for a power loss or a restored disk.
     Fault(Fault, usize, usize),
 }
 
@@ -114,14 +129,16 @@ struct State {
 struct Search {
     bounds: Bounds,
     model: Model,
+    first: World,
 }
 
 impl Search {
     fn new(bounds: Bounds, mutation: Option<Mutation>) -> Self {
-        let mut search = Self { bounds, model: Model::new(bounds.size, bounds.floor, mutation, true) };
+        let model = Model::new(bounds.size, bounds.floor, mutation, true);
+        let mut search = Self { bounds, first: model.world, model };
         for host in 0..bounds.size {
             search.model.start(host);
-            for host in (0..=host).cycle().take(12 * (host + 1)) {
+            for host in (0..=host).cycle().take(20 * (host + 1)) {
                 search.model.execute(host, false);
                 search.model.fetch(host, 1, true);
                 search.deliver();
@@ -129,7 +146,7 @@ impl Search {
         }
         let view = search.model.view(0).expect("the first member runs");
         assert_eq!((view.leader, view.live_in_sync().count()), (Some(0), bounds.size));
-        search
+        Self { first: search.model.world, ..search }
     }
 
     /// Takes the fine steps until none changes anything.
@@ -183,6 +200,7 @@ impl Search {
             let is_leader = matches!(own.term, Term::Lead(_));
             steps.extend((is_leader && state.budget.appends > 0).then_some(Step::Append(host)));
             steps.extend(matches!(own.term, Term::Follow { .. }).then_some(Step::Fetch(host)));
+            steps.extend(own.comparison.map(|_| Step::Compare(host)));
             steps.extend((0..host).filter(|to| world.cuts[host] & (1 << to) != 0).map(|to| Step::Restore(host, to)));
             if self.bounds.is_fine {
                 steps.extend([Step::Store(host), Step::Reply(host), Step::Progress(host)]);
@@ -195,6 +213,7 @@ impl Search {
                     Failover if host == 0 && world.old_primary.is_none() => 0..state.history.iter().flatten().count(),
                     UnknownSwap if matches!(own.call, Some(Call::Swap(_))) => 0..1,
                     Crash if is_leader => 0..2,
+                    GoBack if !world.has_gone_back => 0..2,
                     LostAck | Crash | Wipe | LogFailure | ForcedRepair | UncleanElection => 0..1,
                     _ => 0..0,
                 };
@@ -212,6 +231,11 @@ impl Search {
             LostAck => model.fetch(host, 1, false),
             Crash => model.crash(host, argument == 1),
             Wipe => model.wipe(host),
+            GoBack if argument == 1 => model.go_back(host, self.first.hosts[host].log, self.first.hosts[host].saved),
+            GoBack => {
+                let log = model.shortened(host, 1);
+                model.go_back(host, log, model.world.hosts[host].saved);
+            }
             UnknownSwap => model.time_out(host),
             Failover => model.fail_over(history[argument]),
             LogFailure => model.feed(host, Input::LogFailed),
@@ -220,7 +244,7 @@ impl Search {
             ForcedRepair => model.feed(host, Input::Command(Command::Repair)),
             UncleanElection => model.feed(host, Input::Command(Command::ElectUnclean)),
         }
-        if matches!(fault, Crash | Wipe) {
+        if matches!(fault, Crash | Wipe | GoBack) {
             self.model.start(host);
         }
     }
@@ -233,6 +257,7 @@ impl Search {
         match step {
             Step::Append(host) => budget.appends -= u8::from(model.append(host)),
             Step::Fetch(host) => model.fetch(host, 1, true),
+            Step::Compare(host) => model.compare(host),
             Step::Call { host, is_on_old_primary } => {
                 if world.hosts[host].call.is_none() {
                     model.feed(host, Input::Poll);
@@ -254,7 +279,12 @@ impl Search {
             }
         }
         let World { primary, old_primary, .. } = self.model.world;
-        if !matches!(step, Step::Fault(..)) && (primary, old_primary) != (world.primary, world.old_primary) {
+        let is_notice =
+            matches!(step, Step::Call { host, .. } if matches!(world.hosts[host].call, Some(Call::Amend(..))));
+        if !matches!(step, Step::Fault(..))
+            && !is_notice
+            && (primary, old_primary) != (world.primary, world.old_primary)
+        {
             budget.writes = budget.writes.checked_sub(1)?;
             history.rotate_right(1);
             history[0] = primary.row;
@@ -320,7 +350,7 @@ fn no_state_within_small_bounds_is_unsafe() {
 }
 
 /// Each rule, with bounds that are just large enough to need it.
-fn rules() -> [(Mutation, Bounds); 9] {
+fn rules() -> [(Mutation, Bounds); 16] {
     [
         (Mutation::ProposedNotAwaited, bounds(2, 1, &[Cut], 2, 3)),
         (Mutation::ShrinkBeforeSettled, bounds(2, 1, &[Cut], 1, 1)),
@@ -331,6 +361,13 @@ fn rules() -> [(Mutation, Bounds); 9] {
         (Mutation::NoGate, bounds(2, 2, &[Crash], 2, 2)),
         (Mutation::NoRepair, bounds(2, 1, &[Cut, Failover], 2, 2)),
         (Mutation::DirectoryIdReused, bounds(2, 1, &[Wipe], 1, 1)),
+        (Mutation::NoRecovery, bounds(2, 2, &[GoBack], 1, 1)),
+        (Mutation::ShrinkBeforeRecovery, bounds(2, 1, &[Cut, GoBack], 2, 1)),
+        (Mutation::DonorNotAwaited, bounds(2, 2, &[Cut, GoBack], 2, 1)),
+        (Mutation::EpochsNotCompared, bounds(2, 2, &[Crash, GoBack], 2, 2).with_two_records()),
+        (Mutation::DonorNotFenced, bounds(3, 2, &[Cut, GoBack], 2, 1)),
+        (Mutation::VerifiedEarly, bounds(2, 1, &[Cut, GoBack], 2, 1).with_two_records()),
+        (Mutation::VerifiedByDeposedLeader, bounds(3, 2, &[Cut, GoBack], 3, 2)),
     ]
 }
 

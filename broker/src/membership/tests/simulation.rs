@@ -33,6 +33,8 @@ pub(super) struct Simulation {
     noise: f64,
     pub(super) reaches_arbiter: [bool; HOSTS],
     pub(super) fetches: [bool; HOSTS],
+    /// The hosts that use only the old primary, as a copy of the database. The others then use only the real one.
+    pub(super) uses_copy: [bool; HOSTS],
     is_paused: [bool; HOSTS],
     /// A run deletes the row or wipes a disk, but not both: an empty node that finds no row creates another cluster.
     has_deleted_row: bool,
@@ -52,6 +54,7 @@ impl Simulation {
             noise: 0.0,
             reaches_arbiter: [true; HOSTS],
             fetches: [true; HOSTS],
+            uses_copy: [false; HOSTS],
             is_paused: [false; HOSTS],
             has_deleted_row: false,
             has_failed: [false; HOSTS],
@@ -109,10 +112,16 @@ impl Simulation {
         if !self.reaches_arbiter[host] || self.is_noisy() {
             self.model.time_out(host);
         }
-        let is_on_old_primary = self.model.world.old_primary.is_some() && self.random.random_bool(0.3);
+        let is_on_old_primary = match self.uses_copy.contains(&true) {
+            true => self.uses_copy[host],
+            false => self.model.world.old_primary.is_some() && self.random.random_bool(0.3),
+        };
         self.model.execute(host, is_on_old_primary);
         let sends = std::mem::take(&mut self.model.world.hosts[host].sends);
         (0..8).filter(|to| sends & (1 << to) != 0).for_each(|to| self.send(host, to, None));
+        if self.fetches[host] {
+            self.model.compare(host);
+        }
         if self.fetches[host] && !self.is_noisy() {
             let is_acknowledged = !self.is_noisy();
             self.model.fetch(host, 2, is_acknowledged);
@@ -190,7 +199,7 @@ impl Simulation {
     fn inject(&mut self) {
         let (host, other) = (self.random.random_range(0..self.size), self.random.random_range(0..self.size));
         let (model, node_id) = (&mut self.model, other as NodeId);
-        match self.random.random_range(0..25) {
+        match self.random.random_range(0..27) {
             0..=1 => model.crash(host, other != 0),
             2 => model.feed(host, Input::Shutdown),
             3..=6 => (0..self.size).for_each(|host| self.revive(host)),
@@ -217,6 +226,11 @@ impl Simulation {
             23 if model.mutation == Some(Mutation::UncleanNotMarked) => {
                 (0..self.size).for_each(|host| model.feed(host, Input::Command(Command::ElectUnclean)));
             }
+            24 if model.world.lost_disks == 0 && !self.has_deleted_row && model.world.old_primary.is_none() => {
+                let log = model.shortened(host, 1 + other);
+                model.go_back(host, log, model.world.hosts[host].saved);
+            }
+            25 => model.feed(host, if other == 0 { Input::InDoubt } else { Input::Tick }),
             _ => {
                 model.crash(host, other != 0);
                 self.revive(host);

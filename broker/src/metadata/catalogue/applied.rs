@@ -39,13 +39,7 @@ impl Applied {
     /// Reads the file, and checks that the log still has what is in effect. Blocks.
     pub(super) fn load(store: &Store) -> Result<Option<Self>, CatalogueError> {
         let content = store.disk.read_small(&path(store), FILE_BYTES_MAX).map_err(|source| failed(store, source))?;
-        let damaged = |what: &str| {
-            let message = format!(
-                "{what}. If another member is in sync, empty this member's data directory, and it copies everything \
-                 again. Otherwise restore the directory from a backup"
-            );
-            failed(store, io::Error::new(io::ErrorKind::InvalidData, message))
-        };
+        let damaged = |what: &str| failed(store, io::Error::new(io::ErrorKind::InvalidData, what));
         match content.map(Self::decode).transpose().map_err(|_| damaged("the file is damaged"))? {
             Some(Self::Prefix(offset)) if offset > store.end_offset() => {
                 Err(damaged("the catalogue has lost committed changes"))

@@ -44,6 +44,17 @@ pub(super) enum NotCommitted {
 }
 
 impl CatalogueError {
+    /// Whether its files hold something else than what was written.
+    pub(crate) fn is_damage(&self) -> bool {
+        match self {
+            Self::Log(LogError::Io { source, .. }) => source.kind() == std::io::ErrorKind::InvalidData,
+            other => matches!(
+                other,
+                Self::Log(LogError::Damaged { .. } | LogError::Shortened { .. }) | Self::Records(_) | Self::Damaged(_)
+            ),
+        }
+    }
+
     /// Whether the member does not serve as the leader, or its term ended before the change was committed.
     pub(crate) fn is_not_leader(&self) -> bool {
         match self {

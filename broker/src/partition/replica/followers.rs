@@ -13,6 +13,13 @@ struct Follower {
     position: FetchPosition,
 }
 
+impl Agreement {
+    /// See [`super::ReplicaLog::agreement`].
+    pub(crate) fn of(log: &Log, position: FetchPosition, is_protected: bool) -> Self {
+        compare(log, position, is_protected, || true)
+    }
+}
+
 impl Followers {
     /// Compares a follower's position with the leader's log, and records it if it matches.
     pub(crate) fn acknowledge(

@@ -13,7 +13,7 @@ use super::{
 use crate::clock::now_ms;
 use crate::partition::appending::Hurry;
 use crate::partition::waiters::Turn;
-use crate::partition::{AppendError, Completion, Partition, State};
+use crate::partition::{AppendError, Completion, Partition, Reserve, State};
 use crate::storage::log::{Log, LogError, LogPosition, LogSlice, ReadFrom};
 
 /// How long a truncation waits for each of maintenance, the journal's checkpoint and the log's syncs.
@@ -42,10 +42,41 @@ impl ReplicaLog for Partition {
         Ok(agreement)
     }
 
+    fn agreement(&self, position: FetchPosition, is_protected: bool) -> Result<Agreement, AppendError> {
+        Ok(Agreement::of(&self.replica_state()?.log, position, is_protected))
+    }
+
+    fn check_tail(&self, known_epoch: i32) -> bool {
+        let (Ok(mut state), Some(hub)) = (self.replica_state(), &self.shared.replication) else { return true };
+        if state.log.has_wrong_epochs(known_epoch) && !state.log.is_damaged() {
+            tracing::error!(
+                topic = %self.topic, partition = self.index,
+                "this replica's leader epochs are damaged. It is copied again from another member"
+            );
+            state.log.mark_damaged();
+            hub.report_failed_log();
+        }
+        !state.log.was_truncated()
+    }
+
+    fn keep_tail(&self, epoch: i32, end_offset: i64, is_unclean: bool) {
+        let Ok(state) = self.follower_state() else { return };
+        if is_unclean || !state.log.would_lose(epoch, end_offset, state.committed()) {
+            // The truncation reports an error.
+            let tail = state.log.tail_from(state.log.divergence(epoch, end_offset));
+            drop(state);
+            tail.iter().for_each(|tail| tail.keep(self.shared.disk()));
+        }
+    }
+
     fn read_for_follower(&self, offset: i64, bytes_max: usize, from: ReadFrom) -> Result<Option<LogSlice>, LogError> {
         let state = self.state.lock();
         let start = state.log.log_start_offset();
         let offset = if offset < start && offset == state.log.first_copied_offset() { start } else { offset };
+        if state.is_follower() {
+            // The lock keeps a truncation from changing the indexes meanwhile.
+            return state.log.segments().read(offset, state.log.end(), bytes_max, from);
+        }
         drop(state);
         self.read_below(offset, bytes_max, from, |state| (state.log.end(), None))
     }
@@ -75,7 +106,10 @@ impl ReplicaLog for Partition {
 
     fn append_copies(self: Arc<Self>, batches: &[u8], cleaned_offset: i64) -> Result<i64, ReplicaError> {
         let (mut state, now_ms) = (self.follower_state()?, now_ms());
-        if self.shared.space.start_is_pending() {
+        // The reserve is left to the catalogue and the checkpoints, which deletions need.
+        let is_full =
+            |reserve: &Reserve| reserve.has_failed() && reserve.failure().is_some_and(|it| it.is_out_of_space);
+        if self.shared.space.start_is_pending() || self.shared.space.reserve().is_some_and(is_full) {
             return Err(AppendError::OutOfSpace.into());
         }
         let (mut bytes, mut records, mut is_broken) = (0, 0, false);
@@ -136,7 +170,7 @@ impl ReplicaLog for Partition {
     ) -> Result<(), ReplicaError> {
         let state = self.follower_state()?;
         let (offset, high_watermark) = (state.log.divergence(epoch, end_offset).max(0), state.committed());
-        if offset < high_watermark && !is_unclean {
+        if state.log.would_lose(epoch, end_offset, high_watermark) && !is_unclean {
             return Err(ReplicaError::BelowHighWatermark { offset, high_watermark });
         }
         drop(state);

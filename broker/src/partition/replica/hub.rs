@@ -165,6 +165,10 @@ impl ReplicationHub {
         self.has_failed_log.subscribe()
     }
 
+    pub(crate) fn has_waiters(&self) -> bool {
+        self.waiters.load(Ordering::Relaxed) > 0
+    }
+
     pub(crate) fn has_too_many_waiters(&self) -> bool {
         self.waiters.load(Ordering::Relaxed) >= WAITERS_MAX
     }

@@ -3,9 +3,10 @@
 use std::collections::HashSet;
 use std::error::Error;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use pillion_trace_context::causes;
 use pillion_wire::Records;
 
@@ -14,9 +15,12 @@ use super::{FetchEvent, Shared};
 use crate::metadata::catalogue::{Topic, TopicsSnapshot};
 use crate::partition::{AppendError, FetchPosition, LogKey, ReplicaError, ReplicaLog, SyncGroup};
 use crate::replication::messages::{CATALOGUE, Report, Update, log_name};
+use crate::storage::disk::is_out_of_space;
 
 /// The appends of one message that may run on the event loop.
 const INLINE_APPENDS_MAX: usize = 16;
+/// The logs that are truncated at once. Each takes several syncs, and a new leader waits for them all.
+const TRUNCATING_THREADS: usize = 16;
 /// The time after a log's failure until a new session tries it again.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
@@ -63,34 +67,89 @@ impl Copier {
         })
     }
 
-    pub(super) fn apply(&mut self, updates: Vec<(LogKey, Update)>) {
+    pub(super) fn apply(&mut self, mut updates: Vec<(LogKey, Update)>) {
+        let is_truncation =
+            |(key, update): &mut (LogKey, Update)| *key != CATALOGUE && matches!(update, Update::Truncate { .. });
+        // No update of a log follows its truncation until this member has opened it again.
+        let truncations: Vec<_> = updates.extract_if(.., is_truncation).collect();
         let mut one_sync = None;
         for (key, update) in updates {
-            let log = self.log(key).filter(|_| !self.failed.contains(&key) && !self.shared.stopping.is_cancelled());
-            let Some(log) = log else { continue };
+            let Some(log) = self.open_log(key) else { continue };
             // A group holds syncs back, so it must not be open while this thread waits for one.
             let is_append = key != CATALOGUE && matches!(update, Update::Batches { .. });
             one_sync = one_sync.filter(|_| is_append).or_else(|| is_append.then(SyncGroup::open));
-            match self.apply_one(key, log, update) {
-                Ok(()) | Err(ReplicaError::Local(AppendError::Deleted)) => {}
-                Err(error @ ReplicaError::BelowHighWatermark { .. }) => {
-                    self.shared.stopping.cancel();
-                    (self.shared.events)(FetchEvent::Diverged(self.shared.describe(key, &error)));
-                }
-                Err(ReplicaError::Invalid(error)) => {
-                    let error = self.shared.describe(key, &error);
-                    tracing::error!(error, "the leader sent invalid batches. Run `pillion log verify` on the leader");
-                    self.give_up(key);
-                }
-                Err(ReplicaError::Local(error)) => self.fail(key, &error),
-            }
+            let applied = self.apply_one(key, log, update);
+            self.check(key, applied);
+        }
+        drop(one_sync);
+        if !truncations.is_empty() {
+            self.truncate_all(&truncations).into_iter().for_each(|(key, truncated)| self.check(key, truncated));
         }
     }
 
+    fn open_log(&self, key: LogKey) -> Option<Arc<dyn ReplicaLog>> {
+        self.log(key).filter(|_| !self.failed.contains(&key) && !self.shared.stopping.is_cancelled())
+    }
+
+    fn check(&mut self, key: LogKey, applied: Result<(), ReplicaError>) {
+        match applied {
+            Ok(()) | Err(ReplicaError::Local(AppendError::Deleted)) => {}
+            Err(error @ ReplicaError::BelowHighWatermark { .. }) => {
+                self.shared.stopping.cancel();
+                (self.shared.events)(FetchEvent::Diverged(self.shared.describe(key, &error)));
+            }
+            Err(ReplicaError::Invalid(error)) => {
+                let error = self.shared.describe(key, &error);
+                tracing::error!(error, "the leader sent invalid batches. Run `pillion log verify` on the leader");
+                self.give_up(key);
+            }
+            Err(ReplicaError::Local(error)) => self.fail(key, &error),
+        }
+    }
+
+    /// Truncates logs in parallel, so that their syncs overlap. Blocks.
+    fn truncate_all(&self, truncations: &[(LogKey, Update)]) -> Vec<(LogKey, Result<(), ReplicaError>)> {
+        let (next, results) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+        let truncate_some = || {
+            while let Some((key, update)) = truncations.get(next.fetch_add(1, Ordering::Relaxed)) {
+                if let (Some(log), &Update::Truncate { epoch, end_offset }) = (self.open_log(*key), update) {
+                    let truncated = self.truncate(*key, log, epoch, end_offset);
+                    results.lock().push((*key, truncated));
+                }
+            }
+        };
+        std::thread::scope(|scope| {
+            for _ in 1..TRUNCATING_THREADS.min(truncations.len()) {
+                let _ = std::thread::Builder::new().name("log-truncate".to_owned()).spawn_scoped(scope, truncate_some);
+            }
+            truncate_some();
+        });
+        results.into_inner()
+    }
+
+    fn truncate(&self, key: LogKey, log: Arc<dyn ReplicaLog>, epoch: i32, end_offset: i64) -> Result<(), ReplicaError> {
+        self.reports.invalidate(key);
+        let is_unclean = self.is_before_unclean_election(&*log)?;
+        if is_unclean || self.shared.options.keeps_discarded {
+            log.keep_tail(epoch, end_offset, is_unclean);
+        }
+        log.truncate(epoch, end_offset, is_unclean, &|| self.write_checkpoints())?;
+        self.report(key, Report::Open);
+        Ok(())
+    }
+
+    fn is_before_unclean_election(&self, log: &dyn ReplicaLog) -> Result<bool, AppendError> {
+        Ok(Some(log.positions()?.latest_epoch) < self.shared.options.unclean_epoch)
+    }
+
+    fn write_checkpoints(&self) -> std::io::Result<()> {
+        self.shared.broker.write_checkpoints().map_err(std::io::Error::other)
+    }
+
     fn apply_one(&mut self, key: LogKey, log: Arc<dyn ReplicaLog>, update: Update) -> Result<(), ReplicaError> {
-        let write_checkpoints = || self.shared.broker.write_checkpoints().map_err(std::io::Error::other);
         match update {
             Update::Batches { offset, records, high_watermark, log_start_offset, cleaned_offset } => {
+                let mut appended = Ok(0);
                 if let Records::Bytes(bytes) = records
                     && !bytes.is_empty()
                 {
@@ -99,30 +158,32 @@ impl Copier {
                         self.give_up(key);
                         return Ok(());
                     }
-                    Arc::clone(&log).append_copies(&bytes, cleaned_offset)?;
-                    self.shared.copied_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
-                    if key != CATALOGUE {
+                    appended = Arc::clone(&log).append_copies(&bytes, cleaned_offset);
+                    if appended.is_ok() {
+                        self.shared.copied_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+                    }
+                    if appended.is_ok() && key != CATALOGUE {
                         self.report(key, Report::Synced);
                     }
                 }
+                // Also after a failed append: a new log start frees a full disk.
                 if log.adopt(high_watermark, log_start_offset) {
                     self.moved_starts.push(key);
                 }
                 self.has_catalogue_news |= key == CATALOGUE;
+                appended.map(drop)
             }
-            Update::Truncate { epoch, end_offset } => {
-                self.reports.invalidate(key);
-                let is_unclean = Some(log.positions()?.latest_epoch) < self.shared.options.unclean_epoch;
-                log.truncate(epoch, end_offset, is_unclean, &write_checkpoints)?;
-                self.report(key, Report::Open);
-            }
+            Update::Truncate { epoch, end_offset } => self.truncate(key, log, epoch, end_offset),
             Update::Restart { log_start_offset } => {
                 self.reports.invalidate(key);
-                log.restart_at(log_start_offset, &write_checkpoints)?;
+                if self.is_before_unclean_election(&*log)? {
+                    log.keep_tail(-1, 0, true);
+                }
+                log.restart_at(log_start_offset, &|| self.write_checkpoints())?;
                 self.report(key, Report::Open);
+                Ok(())
             }
         }
-        Ok(())
     }
 
     pub(super) fn has_follow_up(&self) -> bool {
@@ -195,7 +256,11 @@ impl Copier {
     }
 
     fn fail(&mut self, key: LogKey, error: &(dyn Error + 'static)) {
-        self.shared.report_failure(key, error);
+        // The member learns of a full disk from its reserve, and the catalogue must still be copied.
+        let is_full = is_out_of_space(error) || matches!(error.downcast_ref(), Some(AppendError::OutOfSpace));
+        if !is_full {
+            self.shared.report_failure(key, error);
+        }
         self.give_up(key);
     }
 

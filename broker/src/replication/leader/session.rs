@@ -32,6 +32,7 @@ struct State {
     queued: HashSet<LogKey>,
     /// Whether the follower has acknowledged the catalogue since it opened it, which it does after applying it.
     has_applied_catalogue: bool,
+    is_verified: bool,
 }
 
 /// An open log.
@@ -105,6 +106,23 @@ impl Session {
     /// The offset below which the follower is known to have the log.
     pub(super) fn acknowledged(&self, key: LogKey) -> i64 {
         self.state.lock().acknowledged(key)
+    }
+
+    /// The log start that the follower is known to have stored.
+    pub(super) fn acknowledged_start(&self, key: LogKey) -> i64 {
+        match self.state.lock().logs.get(&key) {
+            Some(Stage::Streaming(stream)) => stream.acknowledged.log_start_offset,
+            _ => 0,
+        }
+    }
+
+    pub(super) fn is_verified(&self) -> bool {
+        self.state.lock().is_verified
+    }
+
+    pub(super) fn set_verified(&self) {
+        self.state.lock().is_verified = true;
+        self.wake.notify_one();
     }
 
     /// Applies a follower's report. `log` is `None` if the leader does not have it.

@@ -120,7 +120,8 @@ impl Pair {
     }
 
     fn fetch(&self, leader: Endpoint, session_timeout: Duration) -> Fetcher {
-        let options = FetcherOptions { leader, epoch: EPOCH, unclean_epoch: None, session_timeout };
+        let options =
+            FetcherOptions { leader, epoch: EPOCH, unclean_epoch: None, keeps_discarded: false, session_timeout };
         let events = Arc::clone(&self.events);
         Fetcher::start(Arc::clone(&self.follower.broker), options, Arc::new(move |event| events.lock().push(event)))
     }

@@ -1,4 +1,5 @@
-//! An operator's access to a running replica set. The arbiter's row provides the addresses and the secret.
+//! An operator's access to a running replica set. The arbiter's row provides the addresses and the secret, and
+//! takes the operator's ticket.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,8 +11,9 @@ use tokio::task::JoinSet;
 use super::handle::{ReplicaSetCommand, ReplicaSetError};
 use super::service::{AdminRequest, encode};
 use super::status::{MemberRole, ReplicaSetStatus};
+use super::tickets;
 use crate::config::BrokerConfig;
-use crate::membership::{Arbiter, ArbiterState, CommandError, NodeId, Row};
+use crate::membership::{Arbiter, ArbiterError, ArbiterRow, ArbiterState, CommandError, NodeId, Row, listed_members};
 use crate::replication::{Credentials, Endpoint, PeerClient, RequestKind};
 use crate::security::authentication::PeerTls;
 
@@ -26,28 +28,54 @@ pub struct ReplicaSetAdmin {
     row: Arc<Row>,
     credentials: Credentials,
     tls: Option<Arc<ClientConfig>>,
+    ticket: u64,
+    /// The reason that the ticket is not in the database.
+    ticket_failure: Option<ArbiterError>,
 }
 
 impl ReplicaSetAdmin {
     /// Reads the set's row. `config` provides `cluster.name`, `cluster.security.protocol` and the trust store.
     ///
+    /// It also amends the row, to prove to the members that this is their database. Without that, only
+    /// [`ReplicaSetAdmin::status`] works. The members remember the proofs of the last 16 connections.
+    ///
     /// # Errors
     /// [`ReplicaSetError`] if the row is missing or unreadable, or the trust store cannot be used.
     pub async fn connect(arbiter: &dyn Arbiter, config: &BrokerConfig) -> Result<Self, ReplicaSetError> {
+        let (admin, stored) = Self::read(arbiter, config).await?;
+        let posted = tokio::time::timeout(READ_TIMEOUT, tickets::post(arbiter, stored, admin.ticket)).await;
+        let posted = posted.unwrap_or_else(|_| Err(ArbiterError::new("it did not respond in time")));
+        Ok(Self { ticket_failure: posted.err(), ..admin })
+    }
+
+    /// As [`ReplicaSetAdmin::connect`], but writes nothing, and so cannot run commands.
+    ///
+    /// # Errors
+    /// Likewise.
+    #[doc(hidden)]
+    pub async fn connect_read_only(arbiter: &dyn Arbiter, config: &BrokerConfig) -> Result<Self, ReplicaSetError> {
+        Ok(Self::read(arbiter, config).await?.0)
+    }
+
+    async fn read(arbiter: &dyn Arbiter, config: &BrokerConfig) -> Result<(Self, ArbiterRow), ReplicaSetError> {
         let unreachable = |cause: String| ReplicaSetError::new(ArbiterState::Unreachable(cause));
         let reading = tokio::time::timeout(READ_TIMEOUT, arbiter.read()).await;
         let reading = reading.map_err(|_| unreachable("it did not respond in time".to_owned()))?;
-        let stored = reading.map_err(|error| unreachable(error.to_string()))?.row.ok_or_else(|| {
+        let reading = reading.map_err(|error| unreachable(error.to_string()))?;
+        let stored = reading.row.ok_or_else(|| {
             let name = config.cluster_name();
             ReplicaSetError::new(format!(
                 "the database has no replica set named {name}. Check --cluster and cluster.name"
             ))
         })?;
-        let (row, secret) = Row::decode(&stored).ok_or_else(|| ReplicaSetError::new(ArbiterState::Unreadable))?;
+        let (mut row, secret) = Row::decode(&stored).ok_or_else(|| ReplicaSetError::new(ArbiterState::Unreadable))?;
+        row.members = listed_members(&row, &stored, reading.server);
         let config = config.clone();
         let tls = tokio::task::spawn_blocking(move || PeerTls::load_client(&config)).await;
         let tls = tls.map_err(ReplicaSetError::new)?.map_err(ReplicaSetError::new)?;
-        Ok(Self { credentials: Credentials::new(&row.cluster_id, secret.as_bytes(), None), row: Arc::new(row), tls })
+        let credentials = Credentials::new(&row.cluster_id, secret.as_bytes(), None);
+        credentials.allow_plaintext(row.allows_plaintext);
+        Ok((Self { credentials, row: Arc::new(row), tls, ticket: rand::random(), ticket_failure: None }, stored))
     }
 
     /// The leader's view of the set or, if no leader responds, that of the member with the latest epoch.
@@ -55,12 +83,7 @@ impl ReplicaSetAdmin {
     /// # Errors
     /// [`ReplicaSetError`] if no member responds.
     pub async fn status(&self) -> Result<ReplicaSetStatus, ReplicaSetError> {
-        let mut calls = JoinSet::new();
-        for node_id in self.row.members.iter().map(|member| member.node_id) {
-            let admin = self.clone();
-            calls.spawn(async move { admin.call::<ReplicaSetStatus>(node_id, AdminRequest::Status).await });
-        }
-        let (mut statuses, mut failures) = (Vec::new(), Vec::new());
+        let (mut calls, mut statuses, mut failures) = (self.request_statuses(), Vec::new(), Vec::new());
         while let Some(Ok(response)) = calls.join_next().await {
             match response {
                 Ok(status) if status.role == MemberRole::Leader && status.epoch >= self.row.epoch => return Ok(status),
@@ -84,12 +107,62 @@ impl ReplicaSetAdmin {
     /// # Errors
     /// [`ReplicaSetError`] if that member cannot be reached or refuses.
     pub async fn execute(&self, command: ReplicaSetCommand) -> Result<(), ReplicaSetError> {
-        let node_id = match command {
-            ReplicaSetCommand::ElectUnclean { node_id } => node_id,
-            _ => self.status().await?.node_id,
+        let status = match command {
+            ReplicaSetCommand::ElectUnclean { node_id } => self.call(node_id, AdminRequest::Status).await?,
+            _ => self.status().await?,
         };
-        let outcome: Result<(), CommandError> = self.call(node_id, AdminRequest::Execute(command.into())).await?;
-        outcome.map_err(ReplicaSetError::new)
+        let request = match status.is_verified {
+            Some(_) => AdminRequest::ExecuteWithTicket(command.into(), self.ticket),
+            None => AdminRequest::Execute(command.into()),
+        };
+        match (self.call(status.node_id, request).await?, &self.ticket_failure) {
+            (Err(CommandError::OtherDatabase), Some(error)) => Err(ReplicaSetError::new(format!(
+                "cannot write to pillion_replica_sets, which proves that this is the members' database: {error}"
+            ))),
+            (outcome, _) => outcome.map_err(ReplicaSetError::new),
+        }
+    }
+
+    /// Describes the acknowledged records that a command may lose now, if there are any.
+    #[doc(hidden)]
+    pub async fn possible_loss(&self, command: ReplicaSetCommand) -> Option<String> {
+        if !matches!(command, ReplicaSetCommand::Repair | ReplicaSetCommand::ElectUnclean { .. }) {
+            return None;
+        }
+        let statuses = Vec::from_iter(self.request_statuses().join_all().await.into_iter().flatten());
+        let responds = |node_id| statuses.iter().any(|status| status.node_id == node_id);
+        let status = match command {
+            ReplicaSetCommand::ElectUnclean { node_id } => statuses.iter().find(|status| status.node_id == node_id)?,
+            _ => statuses.iter().filter(|status| status.arbiter_problem.is_some()).max_by_key(|status| status.epoch)?,
+        };
+        let in_sync = Vec::from_iter(status.members.iter().filter(|member| member.is_in_sync));
+        let absent = Vec::from_iter(status.members.iter().map(|member| member.node_id).filter(|id| !responds(*id)));
+        let (node_id, is_in_sync) =
+            (status.node_id, in_sync.iter().any(|it| it.node_id == status.node_id && !it.is_silent));
+        let is_safe = match command {
+            ReplicaSetCommand::Repair => absent.len() < status.min_in_sync_replicas.min(in_sync.len()),
+            _ => status.leader.is_some() || (is_in_sync && status.is_verified != Some(false)),
+        };
+        if is_safe {
+            return None;
+        }
+        let mut loss = match absent.is_empty() {
+            true => format!("The records, offsets and topic changes that node {node_id} lacks will be lost."),
+            false => format!(
+                "Nodes {absent:?} do not respond. The records, offsets and topic changes that only they have will be lost."
+            ),
+        };
+        if let Ok((count, ends)) = self.call::<(usize, Vec<(String, i64)>)>(node_id, AdminRequest::Ends).await {
+            loss += &format!(" Node {node_id} has records in {count} partitions, and lacks any from these offsets on:");
+            loss.extend(ends.iter().map(|(partition, end)| format!("\n  {partition}  {end}")));
+            loss.extend((count > ends.len()).then(|| format!("\n  and {} more", count - ends.len())));
+        }
+        Some(loss)
+    }
+
+    fn request_statuses(&self) -> JoinSet<Result<ReplicaSetStatus, ReplicaSetError>> {
+        let request = |(admin, node_id): (Self, NodeId)| async move { admin.call(node_id, AdminRequest::Status).await };
+        self.row.members.iter().map(|member| (self.clone(), member.node_id)).map(request).collect()
     }
 
     async fn call<T: DeserializeOwned>(&self, node_id: NodeId, request: AdminRequest) -> Result<T, ReplicaSetError> {
@@ -97,7 +170,8 @@ impl ReplicaSetAdmin {
             self.row.member(node_id).ok_or_else(|| ReplicaSetError::new(CommandError::UnknownMember(node_id)))?;
         let (address, credentials, tls) = (member.peer_address.clone(), self.credentials.clone(), self.tls.clone());
         let client = PeerClient::new(Endpoint { node_id, address, credentials, tls });
-        let timeout = if matches!(request, AdminRequest::Status) { STATUS_TIMEOUT } else { COMMAND_TIMEOUT };
+        let timeout =
+            if matches!(request, AdminRequest::Status | AdminRequest::Ends) { STATUS_TIMEOUT } else { COMMAND_TIMEOUT };
         let failed =
             |cause: String| ReplicaSetError::new(format!("node {node_id} at {:?}: {cause}", member.peer_address));
         let response = client.call(RequestKind::Command, &encode(&request).unwrap_or_default(), timeout).await;

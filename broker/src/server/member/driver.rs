@@ -4,21 +4,18 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use pillion_trace_context::causes;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior};
-use tokio_util::sync::CancellationToken;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::exchanges::Exchanges;
 use super::handle::{Input, Shared};
-use super::term::Term;
+use super::term::{Failure, Term};
 use super::terms::{Change, Terms};
 use super::{report, saved};
 use crate::config::BrokerConfig;
-use crate::membership::{
-    Action, Arbiter, ArbiterError, ArbiterFuture, Command, CommandError, Event, Machine, Role, Saved,
-};
+use crate::membership::{Action, Command, CommandError, Event, Machine, Role, Standing};
 use crate::replication::PeerId;
 use crate::server::error::StopError;
 use crate::server::listeners::Listeners;
@@ -42,7 +39,6 @@ pub(super) struct Driver {
     started_at: Instant,
     session_timeout: Duration,
     own: PeerId,
-    arbiter: Arc<dyn Arbiter>,
     shared: Arc<Shared>,
     storage: Arc<Storage>,
     listeners: Listeners,
@@ -50,6 +46,10 @@ pub(super) struct Driver {
     terms: Option<Box<Terms>>,
     changing: JoinSet<Box<Terms>>,
     change_began_at: Instant,
+    /// Present while that change is a comparison of logs, which may take long and can be cancelled.
+    comparing: Option<DropGuard>,
+    /// Whether the failure that the machine knows of is a full disk.
+    is_full: bool,
     /// The actions for the terms that wait for the change in progress.
     pending: VecDeque<Action>,
     /// Calls of the arbiter and writes of the saved row. An error halts the member.
@@ -71,26 +71,21 @@ pub(super) struct Driver {
 }
 
 impl Driver {
-    pub(super) fn new(
-        machine: Machine,
-        arbiter: Arc<dyn Arbiter>,
-        terms: Terms,
-        own: PeerId,
-        config: &BrokerConfig,
-    ) -> Self {
+    pub(super) fn new(machine: Machine, terms: Terms, own: PeerId, config: &BrokerConfig) -> Self {
         let session_timeout = config.cluster.session_timeout;
         Self {
             machine,
             started_at: Instant::now(),
             session_timeout,
             own,
-            arbiter,
             shared: Arc::clone(&terms.shared),
             storage: Arc::clone(&terms.storage),
             listeners: terms.listeners.clone(),
             terms: Some(Box::new(terms)),
             changing: JoinSet::new(),
             change_began_at: Instant::now(),
+            comparing: None,
+            is_full: false,
             pending: VecDeque::new(),
             background: JoinSet::new(),
             exchanges: Exchanges::new(session_timeout),
@@ -117,6 +112,7 @@ impl Driver {
     ) -> Result<(), StopError> {
         let (mut ticks, mut reports) = (interval(self.session_timeout / TICKS_PER_TIMEOUT), interval(REPORT_INTERVAL));
         let mut is_leaving = false;
+        self.report_change();
         self.tick();
         while !self.has_ended {
             self.advance();
@@ -142,7 +138,7 @@ impl Driver {
         }
         // The peers take a refused connection for the end of this member.
         peer_listener.shutdown().await;
-        drop((inputs, commands, self.answers, self.exchanges, self.background));
+        drop((inputs, commands, self.answers, self.exchanges, self.background, self.comparing));
         match self.terms.or(self.changing.join_next().await.and_then(Result::ok)) {
             Some(mut terms) => terms.close().await,
             None => Err(StopError::RuntimeEnded),
@@ -164,23 +160,26 @@ impl Driver {
     }
 
     fn carry_out(&mut self, action: Action) {
-        let (arbiter, timeout) = (Arc::clone(&self.arbiter), self.session_timeout);
+        let shared = Arc::clone(&self.shared);
         match action {
             Action::Read => {
-                self.background.spawn(async move { Ok(Some(Event::Read(within(timeout, arbiter.read()).await))) });
+                drop(self.background.spawn(async move { Ok(Some(Event::Read(shared.arbiter.read().await))) }))
             }
             Action::Swap { expected_version, row } => {
-                let swap = async move { within(timeout, arbiter.swap(expected_version, row)).await };
-                self.background.spawn(async { Ok(Some(Event::Swapped(swap.await))) });
+                self.background
+                    .spawn(async move { Ok(Some(Event::Swapped(shared.arbiter.swap(expected_version, row).await))) });
+            }
+            Action::Amend { stored, document } => {
+                self.background
+                    .spawn(async move { Ok(Some(Event::Swapped(shared.arbiter.amend(stored, document).await))) });
             }
             Action::Store(saved) => {
                 (self.storing_since, self.store_delay) = (Some(Instant::now()), Duration::ZERO);
-                self.background.spawn(store(
-                    Arc::clone(&self.shared),
-                    Arc::clone(&self.storage),
-                    saved.into(),
-                    self.own,
-                ));
+                let (storage, own) = (Arc::clone(&self.storage), self.own);
+                let store = async move {
+                    saved::store(&shared, storage, saved.into(), own).await.map(|()| Some(Event::Stored))
+                };
+                self.background.spawn(store);
             }
             Action::Send { node_id, address } => self.exchanges.request(&self.shared, node_id, address),
             Action::Answer { id, result } => drop(self.answers.remove(&id).map(|reply| reply.send(result))),
@@ -188,6 +187,7 @@ impl Driver {
             Action::Halt(refusal) => self.halt(refusal.to_string()),
             // Each of these replaces earlier actions, which bounds the queue while a disk is stuck.
             Action::Lead { .. } | Action::Follow { .. } | Action::Idle => {
+                self.comparing = None;
                 self.pending.retain(|earlier| *earlier == Action::Rebuild);
                 self.pending.push_back(action);
             }
@@ -199,7 +199,7 @@ impl Driver {
                 Some(earlier) => *earlier = action,
                 None => self.pending.push_back(action),
             },
-            Action::Settled | Action::Serve | Action::Drain => self.pending.push_back(action),
+            Action::Compare(_) | Action::Settled | Action::Serve | Action::Drain => self.pending.push_back(action),
         }
     }
 
@@ -211,12 +211,20 @@ impl Driver {
             match action {
                 Action::Lead { .. } | Action::Follow { .. } | Action::Idle => self.begin_change(Change::Role(action)),
                 Action::Rebuild => self.begin_change(Change::Rebuild),
+                Action::Compare(donor) => {
+                    let stopping = CancellationToken::new();
+                    self.comparing = Some(stopping.clone().drop_guard());
+                    self.begin_change(Change::Compare(donor, stopping));
+                }
                 action => {
                     terms.current.iter_mut().for_each(|term| term.apply(action.clone()));
                     self.measure();
                 }
             }
         }
+        let idle = self.terms.as_ref().filter(|terms| !terms.current.as_ref().is_some_and(Term::is_leader));
+        let epoch = self.shared.view.borrow().epoch;
+        self.shared.local.lock().following = idle.map(|terms| (epoch, terms.current.is_some()));
     }
 
     fn begin_change(&mut self, change: Change) {
@@ -226,12 +234,21 @@ impl Driver {
         }
     }
 
-    fn changed(&mut self, mut terms: Box<Terms>) {
+    fn changed(&mut self, terms: Box<Terms>) {
         tracing::debug!(elapsed = ?self.change_began_at.elapsed(), "changed the term");
-        let failed_epoch = terms.failed_epoch.take();
-        self.terms = Some(terms);
+        (self.terms, self.comparing) = (Some(terms), None);
+        self.report_change();
+    }
+
+    /// Tells the machine what opening or comparing the logs has found.
+    fn report_change(&mut self) {
         self.check_health();
-        failed_epoch.into_iter().for_each(|epoch| self.resign(Event::Resigned { epoch }));
+        for event in self.terms.as_mut().map(|terms| std::mem::take(&mut terms.events)).unwrap_or_default() {
+            match event {
+                Event::Resigned { .. } => self.resign(event),
+                _ => self.handle(event),
+            }
+        }
     }
 
     fn resign(&mut self, event: Event) {
@@ -245,8 +262,12 @@ impl Driver {
         self.terms.as_ref()?.current.as_ref().filter(|_| self.pending.is_empty())
     }
 
-    /// Reports a leader's followers to the machine.
+    /// Reports a leader's followers, or a follower's verification, to the machine.
     fn measure(&mut self) {
+        let is_verified = self.shared.view.borrow().standing == Standing::Verified;
+        if let Some(epoch) = self.term().and_then(Term::verified_epoch).filter(|_| !is_verified) {
+            self.handle(Event::Verified { epoch });
+        }
         let in_sync = self.shared.view.borrow().live_in_sync().collect();
         if let Some(progress) = self.term().and_then(|term| term.progress(&in_sync)) {
             self.handle(progress);
@@ -269,6 +290,7 @@ impl Driver {
         let is_reopen_due = |terms: &Terms| terms.is_reopen_due(REOPEN_TIMEOUTS * self.session_timeout);
         // The machine knows of the failure, so it has stopped the fetcher and starts one again after a recovery.
         if self.pending.is_empty()
+            && !self.is_full
             && self.shared.local.lock().failure.is_some()
             && self.terms.as_deref().is_some_and(is_reopen_due)
         {
@@ -291,22 +313,28 @@ impl Driver {
     fn check_health(&mut self) {
         let current = self.terms.as_ref().and_then(|terms| terms.current.as_ref());
         if let Some(reason) = current.and_then(Term::divergence).cloned() {
-            return self.halt(reason);
+            return self.halt(format!(
+                "{reason}. This member keeps its records and stops, because the others have lost them. To serve them \
+                 again, run its data directory as a single node. To give them up, start it with an empty one"
+            ));
         }
         let failure = match &self.terms {
             _ if self.pending.contains(&Action::Rebuild) => return,
             Some(terms) => terms.failure(self.sync_delay),
+            None if self.comparing.is_some() => return,
             None if self.change_began_at.elapsed() < CHANGE_TIMEOUTS * self.session_timeout => return,
-            None => Some("the logs do not close or open".to_owned()),
+            None => Some("the logs do not close or open".to_owned().into()),
         };
-        let earlier = std::mem::replace(&mut self.shared.local.lock().failure, failure.clone());
+        let reason = failure.as_ref().map(|failure| failure.reason.clone());
+        let earlier = std::mem::replace(&mut self.shared.local.lock().failure, reason).map(|_| self.is_full);
         match (earlier, failure) {
-            (None, Some(reason)) => {
+            (_, Some(Failure { reason, is_full })) if earlier != Some(is_full) => {
                 tracing::error!(
                     reason,
                     "this member's logs have failed, so it hands over and leaves the in-sync replicas"
                 );
-                self.handle(Event::LogFailed);
+                self.is_full = is_full;
+                self.handle(if is_full { Event::DiskFull } else { Event::LogFailed });
             }
             (Some(_), None) => {
                 tracing::info!("this member's logs work again");
@@ -341,6 +369,7 @@ impl Driver {
     fn report(&mut self) {
         let copy = self.shared.local.lock().copy;
         copy.into_iter().for_each(|copy| report::rebuild(&self.machine.view(), copy));
+        report::waiting(&self.machine.view());
         let shared = Arc::clone(&self.shared);
         self.background.spawn(async move {
             shared.reload_certificate().await;
@@ -357,6 +386,8 @@ impl Driver {
                 }
             }
             Input::Refused(address) => self.handle(Event::Refused { address }),
+            Input::SourcesChecked(are_reachable) => self.handle(Event::SourcesChecked(are_reachable)),
+            Input::Verified => self.measure(),
         }
     }
 
@@ -399,41 +430,4 @@ async fn term_changed(terms: &mut Option<Box<Terms>>) -> Option<Event> {
         Some(term) => term.changed().await,
         None => std::future::pending().await,
     }
-}
-
-async fn within<T>(timeout: Duration, call: ArbiterFuture<'_, T>) -> Result<T, ArbiterError> {
-    let timed_out = |_| Err(ArbiterError::new("it did not respond within cluster.session.timeout.ms"));
-    tokio::time::timeout(timeout, call).await.unwrap_or_else(timed_out)
-}
-
-/// Stores a row, and retries while the disk fails. Before the first row, the directory joins the set.
-async fn store(
-    shared: Arc<Shared>,
-    storage: Arc<Storage>,
-    saved: Arc<Saved>,
-    own: PeerId,
-) -> Result<Option<Event>, String> {
-    let (config, is_first) = (shared.config(), shared.credentials.lock().is_none());
-    let mut has_warned = false;
-    loop {
-        let (storage, for_write, root) = (Arc::clone(&storage), Arc::clone(&saved), config.data_directory.clone());
-        let write = move || {
-            let row = &for_write.row;
-            if is_first {
-                let is_founder = row.member(row.leader).is_some_and(|leader| leader.directory_id == own.directory_id);
-                storage.directory.lock().join(&row.cluster_id, is_founder).map_err(|error| causes::text(&error))?;
-            }
-            Ok::<_, String>(saved::store(&*storage.disk, &root, &for_write))
-        };
-        match tokio::task::spawn_blocking(write).await.map_err(|error| error.to_string())?? {
-            Ok(()) => break,
-            Err(error) if !std::mem::replace(&mut has_warned, true) => {
-                tracing::error!(%error, "cannot store the replica set's row, so this member takes no part. Check the disk");
-            }
-            Err(_) => {}
-        }
-        tokio::time::sleep(config.cluster.session_timeout / 3).await;
-    }
-    shared.set_credentials(&saved, own);
-    Ok(Some(Event::Stored))
 }

@@ -11,8 +11,9 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::status::ReplicaSetStatus;
+use super::tickets::MemberArbiter;
 use crate::config::{BrokerConfig, ConfigError, SettingsInForce};
-use crate::membership::{Command, CommandError, Role, Saved, Status, View};
+use crate::membership::{Command, CommandError, Role, Saved, Standing, Status, View};
 use crate::replication::{CopyProgress, Credentials, Endpoint, Leader, PeerClient, PeerId};
 use crate::security::authentication::PeerTls;
 use crate::server::error::{StartError, StopError};
@@ -86,6 +87,13 @@ impl ReplicaSetError {
     pub(super) fn new(message: impl ToString) -> Self {
         Self(message.to_string())
     }
+
+    /// Whether the members did not find the operator's proof in their database. A change of the row may have removed it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_unproven(&self) -> bool {
+        *self == Self::new(CommandError::OtherDatabase)
+    }
 }
 
 /// A member's view of its replica set. It is cheap to clone, and does not keep the broker running.
@@ -120,6 +128,20 @@ impl ReplicaSet {
         self.0.leadership.subscribe()
     }
 
+    /// Whether the leader is another member that cannot connect to its connectors' databases.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn leader_lacks_sources(&self) -> bool {
+        self.0.view.borrow().leader_lacks_sources
+    }
+
+    /// Reports whether this member can connect to them, or `None` if that was not checked. A leader that cannot hands over
+    /// to a member that can.
+    #[doc(hidden)]
+    pub async fn report_sources(&self, are_reachable: Option<bool>) {
+        let _ = self.0.inputs.send(Input::SourcesChecked(are_reachable)).await;
+    }
+
     /// Completes if the member halts. It then serves nothing, and [`crate::RunningBroker::shutdown`] should follow.
     pub async fn halted(&self) -> MemberError {
         let mut halt = self.0.halt.subscribe();
@@ -146,12 +168,19 @@ impl Membership for Shared {
     /// that clients can always find the next leader through them.
     fn unready(&self) -> Option<Unready> {
         let (local, view) = (self.local.lock().clone(), Arc::clone(&self.view.borrow()));
+        let is_in_sync = view.live_in_sync().any(|node_id| node_id == view.node_id);
         if self.inputs.is_closed() {
             Some(Unready::Stopped)
         } else if view.role == Role::Joining || !local.has_seen_leader {
             Some(Unready::Loading("replica set's state, and waits for a leader"))
-        } else if local.failure.is_some() || !view.live_in_sync().any(|node_id| node_id == view.node_id) {
+        } else if !view.has_reached_arbiter {
+            Some(Unready::Loading("replica set's row, and has not reached it in PostgreSQL"))
+        } else if local.failure.is_some() || !is_in_sync || view.standing != Standing::Verified {
             Some(Unready::Loading("copy of the leader's logs, and is not in sync"))
+        } else if !view.is_reachable {
+            Some(Unready::Loading(
+                "replica set's state, and waits until the other members reach cluster.advertised.listener",
+            ))
         } else {
             None
         }
@@ -164,6 +193,9 @@ pub(super) enum Input {
     Status(Box<Status>, oneshot::Sender<Status>),
     /// The fetcher's connection to this address was refused.
     Refused(String),
+    /// The fetcher may have been verified.
+    Verified,
+    SourcesChecked(Option<bool>),
 }
 
 /// The member's own condition, as the driver last found it.
@@ -172,6 +204,11 @@ pub(super) struct Local {
     pub(super) copy: Option<CopyProgress>,
     pub(super) failure: Option<String>,
     pub(super) has_seen_leader: bool,
+    /// The epoch of the row on the disk. No log has a later one.
+    pub(super) stored_epoch: Option<i32>,
+    /// While this member neither leads nor changes its term: the epoch before which it acknowledges nothing more, and
+    /// whether its logs are open.
+    pub(super) following: Option<(i32, bool)>,
 }
 
 /// The parts of the current term that others reach. A term removes them when it ends.
@@ -191,6 +228,7 @@ pub(super) struct Shared {
     pub(super) opening: tokio::sync::Mutex<()>,
     peer_address: SocketAddr,
     pub(super) tls: Option<PeerTls>,
+    pub(super) arbiter: MemberArbiter,
     pub(super) credentials: Mutex<Option<Credentials>>,
     pub(super) inputs: mpsc::Sender<Input>,
     pub(super) commands: mpsc::Sender<PendingCommand>,
@@ -207,6 +245,7 @@ impl Shared {
         config: BrokerConfig,
         peer_address: SocketAddr,
         tls: Option<PeerTls>,
+        arbiter: MemberArbiter,
         inputs: mpsc::Sender<Input>,
         commands: mpsc::Sender<PendingCommand>,
     ) -> Self {
@@ -218,6 +257,7 @@ impl Shared {
             opening,
             peer_address,
             tls,
+            arbiter,
             credentials,
             inputs,
             commands,
@@ -234,8 +274,11 @@ impl Shared {
         self.settings.lock().config().clone()
     }
 
-    pub(super) fn set_credentials(&self, saved: &Saved, own: PeerId) {
-        *self.credentials.lock() = Some(Credentials::new(&saved.row.cluster_id, saved.secret.as_bytes(), Some(own)));
+    /// Takes in a row that is on the disk.
+    pub(super) fn stored(&self, saved: &Saved, own: PeerId) {
+        let first = || Credentials::new(&saved.row.cluster_id, saved.secret.as_bytes(), Some(own));
+        self.credentials.lock().get_or_insert_with(first).allow_plaintext(saved.row.allows_plaintext);
+        self.local.lock().stored_epoch = Some(saved.row.epoch);
     }
 
     /// Returns `None` until a row is stored.

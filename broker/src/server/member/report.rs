@@ -1,7 +1,7 @@
 //! The log lines with which a member reports to operators.
 
 use crate::api::network::listener::Listener;
-use crate::membership::{ArbiterState, Role, View};
+use crate::membership::{ArbiterState, NodeId, Role, View};
 use crate::replication::CopyProgress;
 
 pub(super) fn peer_listener(listener: &Listener, uses_tls: bool) {
@@ -52,8 +52,37 @@ pub(super) fn changes(before: &View, view: &View) {
             min_insync_replicas = view.floor, "the replica set has changed"
         );
     }
+    let is_news =
+        |(node_id, missing): &(&NodeId, &Vec<String>)| before.missing_protections.get(node_id) != Some(missing);
+    for (node_id, missing) in view.missing_protections.iter().filter(is_news) {
+        tracing::warn!(
+            node_id,
+            ?missing,
+            "a member lacks security settings that the leader has. It is not elected unless every member lacks some"
+        );
+    }
+    if let Some(missing) = view.missing_protections.get(&view.node_id)
+        && (view.role, before.role) == (Role::Elected, Role::Follower)
+    {
+        tracing::warn!(?missing, "this member leads with weaker security settings than the previous leader");
+    }
     if view.unclean_epoch == Some(epoch) && before.unclean_epoch != view.unclean_epoch {
         tracing::warn!(epoch, "the leader was elected uncleanly, so acknowledged records may have been lost");
+    }
+}
+
+/// Logs what this member waits for, if only an operator may be able to end the wait.
+pub(super) fn waiting(view: &View) {
+    if view.role == Role::Joining && view.leader.is_some() {
+        tracing::warn!(
+            "the leader has not admitted this node. It never does if --cluster names a copy of its database"
+        );
+    } else if view.leader.is_none() && !view.waiting_for.is_empty() {
+        tracing::warn!(
+            nodes = ?Vec::from_iter(&view.waiting_for),
+            "the replica set waits for members that may have acknowledged records which the others lack. Start them. If \
+             they are lost, run `pillion cluster elect`"
+        );
     }
 }
 

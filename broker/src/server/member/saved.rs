@@ -1,47 +1,119 @@
-//! The file with a member's copy of the row and the set's secret.
+//! The file with a member's identity, its copy of the row and the set's secret.
 //!
 //! Its first line holds the format's version and the CRC-32C of the rest, which is JSON.
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
-use crate::membership::Saved;
-use crate::storage::data_directory::DataDirectoryError;
+use pillion_trace_context::causes;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::handle::Shared;
+use crate::membership::{Saved, document_field, with_document_field};
+use crate::replication::PeerId;
+use crate::server::storage::Storage;
+use crate::storage::data_directory::{DataDirectory, DataDirectoryError};
 use crate::storage::disk::Disk;
+use crate::storage::names::REPLICA_SET;
 
-const NAME: &str = "pillion.replica-set";
-const VERSION: &str = "1";
+const VERSION: u32 = 1;
 const BYTES_MAX: usize = 1 << 20;
+const IDENTITY: &str = "identity";
+
+/// The content of the file.
+pub(super) enum Loaded {
+    Missing,
+    Damaged,
+    Valid(Box<Saved>),
+}
+
+#[derive(Serialize, Deserialize)]
+struct Identity {
+    node_id: i32,
+    directory_id: String,
+}
+
+/// Restores a damaged `meta.properties` from the file, before the directory is opened. The opening reports any error.
+/// Blocks.
+pub(super) fn restore_meta(disk: &dyn Disk, root: &Path) -> Option<()> {
+    let content = disk.read_small(&root.join(REPLICA_SET), BYTES_MAX).ok()??;
+    let (_, body) = verify(&content).filter(|(version, _)| *version == VERSION)?;
+    let (saved, own): (Saved, Identity) =
+        (serde_json::from_str(body).ok()?, document_field::<Option<_>>(body, IDENTITY)?);
+    let own = (own.node_id, Uuid::parse_str(&own.directory_id).ok()?);
+    DataDirectory::restore_member_meta(disk, root, &saved.row.cluster_id, own).ok()
+}
 
 /// Reads the file of a member's directory. In any other directory, it removes one that an earlier set has left. Blocks.
-pub(super) fn load(disk: &dyn Disk, root: &Path, is_member: bool) -> Result<Option<Saved>, DataDirectoryError> {
-    let path = root.join(NAME);
+pub(super) fn load(disk: &dyn Disk, root: &Path, is_member: bool) -> Result<Loaded, DataDirectoryError> {
+    let path = root.join(REPLICA_SET);
     let loaded = match is_member {
-        true => disk.read_small(&path, BYTES_MAX).and_then(|content| content.as_deref().map(decode).transpose()),
-        false => disk.remove(&path).map(|()| None),
+        true => {
+            disk.read_small(&path, BYTES_MAX).and_then(|content| content.as_deref().map_or(Ok(Loaded::Missing), decode))
+        }
+        false => disk.remove(&path).map(|()| Loaded::Missing),
     };
     loaded.map_err(|source| DataDirectoryError::Io { path, source })
 }
 
-/// Replaces the file durably. Blocks.
-pub(super) fn store(disk: &dyn Disk, root: &Path, saved: &Saved) -> io::Result<()> {
-    let body = serde_json::to_string(saved)?;
-    let content = format!("{VERSION} {:08x}\n{body}", crc32c::crc32c(body.as_bytes()));
-    disk.replace_private(&root.join(NAME), content.as_bytes())
+/// Replaces the file durably, and retries while the disk fails. Before the first row, the directory joins the set.
+///
+/// # Errors
+/// The reason that the directory cannot join.
+pub(super) async fn store(
+    shared: &Shared,
+    storage: Arc<Storage>,
+    saved: Arc<Saved>,
+    own: PeerId,
+) -> Result<(), String> {
+    let (config, is_first) = (shared.config(), shared.credentials.lock().is_none());
+    let mut has_warned = false;
+    loop {
+        let (storage, for_write, root) = (Arc::clone(&storage), Arc::clone(&saved), config.data_directory.clone());
+        let write = move || {
+            let row = &for_write.row;
+            if is_first {
+                let is_founder = row.member(row.leader).is_some_and(|leader| leader.directory_id == own.directory_id);
+                storage.directory.lock().join(&row.cluster_id, is_founder).map_err(|error| causes::text(&error))?;
+            }
+            Ok::<_, String>(write(&*storage.disk, &root, &for_write, own))
+        };
+        match tokio::task::spawn_blocking(write).await.map_err(|error| error.to_string())?? {
+            Ok(()) => break,
+            Err(error) if !std::mem::replace(&mut has_warned, true) => {
+                tracing::error!(%error, "cannot store the replica set's row, so this member takes no part. Check the disk");
+            }
+            Err(_) => {}
+        }
+        tokio::time::sleep(config.cluster.session_timeout / 3).await;
+    }
+    shared.stored(&saved, own);
+    Ok(())
 }
 
-fn decode(content: &[u8]) -> io::Result<Saved> {
-    let decoded = || {
-        let (head, body) = str::from_utf8(content).ok()?.split_once('\n')?;
-        let is_valid = head == format!("{VERSION} {:08x}", crc32c::crc32c(body.as_bytes()));
-        is_valid.then(|| serde_json::from_str(body).ok())?
+fn write(disk: &dyn Disk, root: &Path, saved: &Saved, own: PeerId) -> io::Result<()> {
+    let identity = Identity { node_id: own.node_id, directory_id: own.directory_id.to_string() };
+    let body = with_document_field(&serde_json::to_string(saved)?, IDENTITY, &identity);
+    let content = format!("{VERSION} {:08x}\n{body}", crc32c::crc32c(body.as_bytes()));
+    disk.replace_private(&root.join(REPLICA_SET), content.as_bytes())
+}
+
+/// The version and the body, if the checksum is right.
+fn verify(content: &[u8]) -> Option<(u32, &str)> {
+    let (head, body) = str::from_utf8(content).ok()?.split_once('\n')?;
+    let version = head.strip_suffix(&format!(" {:08x}", crc32c::crc32c(body.as_bytes())))?;
+    Some((version.parse().ok().filter(|version| *version >= VERSION)?, body))
+}
+
+fn decode(content: &[u8]) -> io::Result<Loaded> {
+    let Some((version, body)) = verify(content) else {
+        tracing::error!("{REPLICA_SET} is damaged, so this member reads the row from PostgreSQL again. Check the disk");
+        return Ok(Loaded::Damaged);
     };
     // A parser's message could quote the secret.
-    decoded().ok_or_else(|| {
-        io::Error::new(
-            io::ErrorKind::InvalidData,
-            "the file is damaged or was written by a newer pillion. Start a newer pillion. If the other members are \
-             in sync, you can instead empty this data directory, and the member copies everything again",
-        )
-    })
+    let saved = serde_json::from_str(body).ok().filter(|_| version == VERSION);
+    let newer = || io::Error::new(io::ErrorKind::InvalidData, "it was written by a newer pillion. Start that version");
+    saved.map(Loaded::Valid).ok_or_else(newer)
 }

@@ -10,20 +10,27 @@ use tokio::sync::oneshot;
 
 use super::handle::{Input, Shared};
 use crate::api::dispatch::forwarding;
-use crate::membership::{Command, Status};
-use crate::replication::{Credentials, Leader, PeerId, PeerService, RequestKind, Response};
+use crate::membership::{ArbiterState, Command, CommandError, Member, Status};
+use crate::replication::{Credentials, Leader, PeerId, PeerService, RequestKind, Response, recovery};
 use crate::state::cluster::ForwardError;
 
 /// The time that the leader gets for a forwarded request. It is Kafka's default `request.timeout.ms`.
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The partitions in a response to [`AdminRequest::Ends`].
+const ENDS_MAX: usize = 10;
 
 /// An operator's request, in JSON.
 #[derive(Serialize, Deserialize)]
 pub(super) enum AdminRequest {
     /// The response is a `ReplicaSetStatus`.
     Status,
-    /// The response is a `Result<(), CommandError>`.
+    /// The response is a `Result<(), CommandError>`. Only members of the previous release run it without a ticket.
     Execute(Command),
+    /// Likewise.
+    ExecuteWithTicket(Command, u64),
+    /// The response is the number of partitions with records, and the names and end offsets of some.
+    Ends,
 }
 
 impl PeerService for Shared {
@@ -42,6 +49,7 @@ impl PeerService for Shared {
                 RequestKind::Command => self.administer(&request).await,
                 RequestKind::Forward => Some(self.run_forwarded(caller?, request).await.unwrap_or_default()),
                 RequestKind::Heal => self.serve_intact_batches(caller?, request).await,
+                RequestKind::Recover => self.serve_recovery(caller?, request).await,
             }
         })
     }
@@ -65,14 +73,50 @@ impl Shared {
     async fn administer(&self, request: &[u8]) -> Option<Bytes> {
         match serde_json::from_slice(request).ok()? {
             AdminRequest::Status => encode(&self.status()),
-            AdminRequest::Execute(command) => encode(&self.command(command).await),
+            AdminRequest::Execute(_) => {
+                let refusal = "the members need a proof that this command uses their database. Use a newer pillion";
+                encode(&Err::<(), _>(CommandError::Arbiter(refusal.to_owned())))
+            }
+            AdminRequest::ExecuteWithTicket(command, ticket) => encode(&match self.arbiter.accepts(ticket).await {
+                Ok(true) => self.command(command).await,
+                Ok(false) => Err(CommandError::OtherDatabase),
+                Err(error) => Err(CommandError::Arbiter(ArbiterState::Unreachable(error.to_string()).to_string())),
+            }),
+            AdminRequest::Ends => {
+                let topics = self.observed.state.upgrade()?.topics.snapshot();
+                let partitions = topics.all().flat_map(|topic| &topic.partitions);
+                let mut ends = partitions.map(|it| (it, it.offsets().log_end_offset)).filter(|(_, end)| *end > 0);
+                let named =
+                    ends.by_ref().take(ENDS_MAX).map(|(it, end)| (format!("{}-{}", it.topic(), it.index()), end));
+                let named = Vec::from_iter(named);
+                encode(&(named.len() + ends.count(), named))
+            }
         }
+    }
+
+    /// Returns `None` unless the row lists the caller.
+    pub(super) fn check_member(&self, caller: PeerId) -> Option<()> {
+        let is_caller = |it: &Member| (it.node_id, it.directory_id) == (caller.node_id, caller.directory_id);
+        self.view.borrow().members.iter().any(is_caller).then_some(())
+    }
+
+    async fn serve_recovery(&self, caller: PeerId, request: Bytes) -> Option<Bytes> {
+        self.check_member(caller)?;
+        let (epoch, has_logs) = self.local.lock().following?;
+        let standing = self.view.borrow().standing;
+        if !has_logs {
+            return recovery::respond(None, epoch, standing, &request);
+        }
+        let reading = {
+            let (links, state) = (self.links.lock(), self.observed.state.upgrade()?);
+            links.tasks.as_ref()?.spawn_blocking(move || recovery::respond(Some(&state), epoch, standing, &request))
+        };
+        reading.await.ok()?
     }
 
     /// Returns `None` if the request was not run.
     async fn run_forwarded(&self, caller: PeerId, request: Bytes) -> Option<Bytes> {
-        let view = Arc::clone(&self.view.borrow());
-        view.members.iter().find(|it| (it.node_id, it.directory_id) == (caller.node_id, caller.directory_id))?;
+        self.check_member(caller)?;
         let running = {
             let links = self.links.lock();
             let (state, resources) = (self.observed.state.upgrade()?, self.observed.resources.upgrade()?);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::membership::{Address, ArbiterState, Member, NodeId, Role, View};
+use crate::membership::{Address, ArbiterState, Member, NodeId, Role, Standing, View};
 
 /// A member's part in its replica set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,6 +80,12 @@ pub struct ReplicaSetStatus {
     pub log_failure: Option<String>,
     /// The bytes that the reporting member has copied from the current leader.
     pub copied_bytes: u64,
+    /// While no leader serves: the members that it waits for, because they may have records that the others lack.
+    #[serde(default)]
+    pub waiting_for: Vec<i32>,
+    /// Whether the reporting member's logs have matched a leader's since it started; `None` from an earlier release.
+    #[serde(default)]
+    pub is_verified: Option<bool>,
 }
 
 /// One member in a [`ReplicaSetStatus`].
@@ -100,6 +106,9 @@ pub struct MemberStatus {
     /// The offsets that it has yet to copy, summed over all logs. The leader knows this of connected followers, and a
     /// follower of itself.
     pub lag_records: Option<i64>,
+    /// The leader's security settings that it lacks, in words. It is not elected then.
+    #[serde(default)]
+    pub missing_security_settings: Vec<String>,
 }
 
 impl ReplicaSetStatus {
@@ -112,6 +121,7 @@ impl ReplicaSetStatus {
             is_in_sync: view.in_sync.contains(&member.node_id),
             is_silent: view.silent.contains(&member.node_id),
             lag_records: lag_records(member.node_id),
+            missing_security_settings: view.missing_protections.get(&member.node_id).cloned().unwrap_or_default(),
         };
         Self {
             name,
@@ -127,6 +137,8 @@ impl ReplicaSetStatus {
             arbiter_problem: (view.arbiter != ArbiterState::Current).then(|| view.arbiter.to_string()),
             log_failure: None,
             copied_bytes: 0,
+            waiting_for: Vec::from_iter(view.waiting_for.iter().copied()),
+            is_verified: Some(view.standing == Standing::Verified),
         }
     }
 }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::handle::{Input, Links, Shared};
-use crate::membership::{Action, Event, NodeId};
+use crate::membership::{Action, Event, NodeId, Standing};
 use crate::partition::{LeaderPhase, ReplicationHub, Reserve};
 use crate::replication::{CopyProgress, Endpoint, FetchEvent, Fetcher, FetcherOptions, Leader, PeerClient};
 use crate::server::listeners::Listeners;
@@ -20,6 +20,20 @@ use crate::state::{BrokerState, TopicChangeError};
 
 /// How long the end of a term waits for work that no task of it waits for, such as a read for a client that has gone.
 const STRAGGLERS_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The reason that a member should neither lead nor be relied on.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Failure {
+    pub(super) reason: String,
+    /// Whether it is only a full disk, which has lost nothing.
+    pub(super) is_full: bool,
+}
+
+impl From<String> for Failure {
+    fn from(reason: String) -> Self {
+        Self { reason, is_full: false }
+    }
+}
 
 pub(super) struct Term {
     /// First, so that dropping a term wakes blocked writers before the maintenance threads are joined.
@@ -126,7 +140,7 @@ impl Term {
         state
     }
 
-    pub(super) fn state(&self) -> &BrokerState {
+    pub(super) fn state(&self) -> &Arc<BrokerState> {
         &self.serving.state
     }
 
@@ -141,6 +155,8 @@ impl Term {
         let events = Arc::new(move |event| match event {
             // The fetcher repeats it, so a full queue loses nothing.
             FetchEvent::Refused => drop(inputs.try_send(Input::Refused(address.clone()))),
+            // The next tick makes up for a full queue.
+            FetchEvent::Verified => drop(inputs.try_send(Input::Verified)),
             FetchEvent::Diverged(reason) => drop(faults.diverged.set(reason)),
             FetchEvent::LogFailed(reason) => drop(faults.failed.set(reason)),
             FetchEvent::Contact | FetchEvent::Silent => {}
@@ -148,7 +164,10 @@ impl Term {
         let forwarding = CancellationToken::new();
         shared.links.lock().leader = Some((Arc::new(PeerClient::new(leader.clone())), forwarding.clone()));
         let session_timeout = state.config.cluster.session_timeout;
-        let options = FetcherOptions { leader, epoch, unclean_epoch, session_timeout };
+        // A leader that awaits this member, and has verified it, has all that was committed.
+        let view = Arc::clone(&shared.view.borrow());
+        let keeps_discarded = view.standing != Standing::Verified || !view.in_sync.contains(&view.node_id);
+        let options = FetcherOptions { leader, epoch, unclean_epoch, keeps_discarded, session_timeout };
         self.following = Some((Fetcher::start(Arc::clone(state), options, events), forwarding.drop_guard()));
     }
 
@@ -235,11 +254,19 @@ impl Term {
     /// A leader's measurement of its followers, of which `in_sync` are known to have every committed record.
     pub(super) fn progress(&self, in_sync: &BTreeSet<NodeId>) -> Option<Event> {
         let Leading { epoch, service, .. } = self.leading.as_ref()?;
-        Some(Event::Progress { epoch: *epoch, followers: service.progress(in_sync) })
+        Some(Event::Progress {
+            epoch: *epoch,
+            is_idle: !self.fence.hub.has_waiters(),
+            followers: service.progress(in_sync),
+        })
     }
 
     pub(super) fn copy_progress(&self) -> Option<CopyProgress> {
         self.following.as_ref().map(|(fetcher, _)| fetcher.progress())
+    }
+
+    pub(super) fn verified_epoch(&self) -> Option<i32> {
+        self.following.as_ref()?.0.verified_epoch()
     }
 
     /// The reason that a follower must halt, if there is one.
@@ -253,13 +280,13 @@ impl Term {
         self.faults.failed.get().cloned().or_else(|| has_failed_log.then(|| "a log is damaged or offline".to_owned()))
     }
 
-    /// The reason that the member should neither lead nor be relied on, if there is one.
-    pub(super) fn failure(&self, sync_delay: Duration) -> Option<String> {
-        let partitions = &self.state().partitions;
+    pub(super) fn failure(&self, sync_delay: Duration) -> Option<Failure> {
         let is_stuck = self.is_leader() && sync_delay > self.state().config.cluster.lag_time_max;
-        let write_failure =
-            || Some(format!("a write failed: {}", partitions.space.reserve().and_then(Reserve::failure)?.message));
-        let stuck = || is_stuck.then(|| "a sync has taken longer than replica.lag.time.max.ms".to_owned());
-        self.lasting_failure().or_else(write_failure).or_else(stuck)
+        let write_failure = || {
+            let failure = self.state().partitions.space.reserve().and_then(Reserve::failure)?;
+            Some(Failure { reason: format!("a write failed: {}", failure.message), is_full: failure.is_out_of_space })
+        };
+        let stuck = || is_stuck.then(|| "a sync has taken longer than replica.lag.time.max.ms".to_owned().into());
+        self.lasting_failure().map(Failure::from).or_else(write_failure).or_else(stuck)
     }
 }

@@ -12,10 +12,10 @@ use uuid::Uuid;
 
 use super::{
     CLEAN_MARKER, DataDirectory, DataDirectoryError, FORMAT, JOURNALED_FORMAT, MEMBER_FORMAT, META, META_BYTES_MAX,
-    base64, with_value,
+    base64, meta_damage, meta_value, with_value,
 };
 use crate::storage::disk::Disk;
-use crate::storage::names::{APPLIED_CATALOGUE, JOURNAL};
+use crate::storage::names::{APPLIED_CATALOGUE, JOURNAL, REPLICA_SET};
 
 /// The file with which an operator lets a member's directory run as a single node.
 const STANDALONE_SIGNAL: &str = "standalone.signal";
@@ -30,6 +30,34 @@ impl DataDirectory {
                 Some(with_value(&directory.meta()?, "directory.id", base64(directory.directory_id)));
         }
         Ok(directory)
+    }
+
+    /// Writes a member's `meta.properties` again if it is damaged or missing. It has no checksum, but the file from which
+    /// the caller has these ids does. The directory must not be open.
+    pub(crate) fn restore_member_meta(
+        disk: &dyn Disk,
+        path: &Path,
+        cluster_id: &str,
+        (node_id, directory_id): (i32, Uuid),
+    ) -> io::Result<()> {
+        let _lock = disk.lock(&path.join(".lock"))?;
+        let meta = disk.read_small(&path.join(META), META_BYTES_MAX)?.unwrap_or_default();
+        let meta = String::from_utf8_lossy(&meta);
+        let expected = [
+            ("cluster.id", cluster_id.to_owned()),
+            ("node.id", node_id.to_string()),
+            ("directory.id", base64(directory_id)),
+            ("pillion.format", MEMBER_FORMAT.to_string()),
+        ];
+        let has = |(key, value): &(&str, String)| meta_value(&meta, key).as_ref() == Some(value);
+        let format = meta_value(&meta, "pillion.format").and_then(|format| format.parse::<u32>().ok());
+        let has_left = format.is_some_and(|format| format < MEMBER_FORMAT) && !has(&expected[2]);
+        if has_left || format > Some(MEMBER_FORMAT) || (expected.iter().all(has) && meta_damage(&meta).is_none()) {
+            return Ok(());
+        }
+        tracing::warn!(directory = %path.display(), "{META} was damaged, and is restored from {REPLICA_SET}. Check the disk");
+        let meta = expected.iter().fold("version=1\n".to_owned(), |meta, (key, value)| with_value(&meta, key, value));
+        disk.replace_small(&path.join(META), meta.as_bytes())
     }
 
     /// Whether it has joined a replica set.
@@ -93,6 +121,7 @@ impl DataDirectory {
         self.store_meta(("directory.id", &base64(directory_id)), format)?;
         (self.directory_id, self.is_member) = (directory_id, false);
         tracing::warn!(directory = %self.path.display(), "the data directory has left its replica set");
+        self.remove_durably(REPLICA_SET)?;
         self.remove_durably(STANDALONE_SIGNAL)
     }
 

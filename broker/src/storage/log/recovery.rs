@@ -19,6 +19,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
+use super::recovery_point::Findings;
 use super::{CleanedOffset, Log, LogConfig, LogError, RecordEnd, RecoveryPoint, Segments};
 use crate::storage::disk::{OpenFiles, is_out_of_space};
 use directory::Found;
@@ -127,7 +128,20 @@ impl Log {
         if durable_end.is_some() {
             log.files.disk().remove(&log.files.path_of(SYNC_FAILED)).map_err(failed)?;
         }
+        let has_wrong_epoch = loaded.last_epoch.is_some_and(|epoch| epoch != log.latest_epoch());
+        log.recovery_point.findings = Findings { was_truncated: loaded.was_truncated, has_wrong_epoch };
         Ok(log)
+    }
+
+    /// Whether opening the log has removed bytes that may have been batches.
+    pub(crate) fn was_truncated(&self) -> bool {
+        self.recovery_point.findings.was_truncated
+    }
+
+    /// Whether the leader epochs of a log that was just opened contradict its last batch, or go beyond `known_epoch`. No
+    /// checksum covers them, and logs are compared by them.
+    pub(crate) fn has_wrong_epochs(&self, known_epoch: i32) -> bool {
+        self.recovery_point.findings.has_wrong_epoch || self.latest_epoch() > known_epoch
     }
 
     /// Gives up what there is for an empty log that begins at `start`: all of it was deleted, with records behind it that

@@ -10,12 +10,22 @@ pub(super) struct RecoveryPoint {
     synced: i64,
     checkpointed: i64,
     bytes_since: u64,
+    pub(super) findings: Findings,
+}
+
+/// The signs of damage that recovery has found. A crash can leave the first, but never the second.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Findings {
+    /// Bytes other than zeroes were removed from the log's end.
+    pub(super) was_truncated: bool,
+    /// The last batch does not have the log's latest leader epoch.
+    pub(super) has_wrong_epoch: bool,
 }
 
 impl RecoveryPoint {
     /// The state after recovery, which verified `bytes_since` bytes above `synced`.
     pub(super) fn recovered(synced: i64, checkpointed: i64, bytes_since: u64) -> Self {
-        Self { pending: None, synced, checkpointed, bytes_since }
+        Self { pending: None, synced, checkpointed, bytes_since, findings: Findings::default() }
     }
 
     /// The offset that holds once the dirty files are synced.

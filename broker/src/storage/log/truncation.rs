@@ -8,12 +8,34 @@ use std::io;
 
 use super::scan::BatchScanner;
 use super::{Log, LogError, LogPosition, Opening, ReadFrom, RecoveryPoint, Segments};
+use crate::storage::discarded::DiscardedTail;
 use crate::storage::disk::FileKind;
 
 impl Log {
     /// The offset up to which this log may agree with a leader whose `epoch` ends at `end_offset` (KIP-279).
     pub(crate) fn divergence(&self, epoch: i32, end_offset: i64) -> i64 {
         end_offset.min(self.end_of_epoch(epoch).map_or(self.log_start_offset(), |(_, end)| end))
+    }
+
+    /// Whether that leader lacks some of the offsets below `high_watermark`. If it has them all in an earlier epoch, the
+    /// local epoch is damaged: the checksum does not cover it.
+    pub(crate) fn would_lose(&self, epoch: i32, end_offset: i64, high_watermark: i64) -> bool {
+        self.divergence(epoch, end_offset).max(0) < high_watermark && end_offset < high_watermark
+    }
+
+    /// The batches that [`Log::truncate_to`] `offset` would remove. May wait for the disk.
+    ///
+    /// # Errors
+    /// [`LogError::Io`], [`LogError::Damaged`].
+    pub(crate) fn tail_from(&self, offset: i64) -> Result<DiscardedTail, LogError> {
+        let end = self.end_after_truncation(offset)?;
+        let mut parts = Vec::new();
+        for segment in self.segments.iter().filter(|one| end.is_none_or(|end| one.base_offset >= end.segment)) {
+            let start = end.filter(|end| end.segment == segment.base_offset).map_or(0, |end| end.position);
+            parts.push((segment.file(&self.files).map_err(|source| self.failed(source))?, start..segment.size));
+        }
+        let offset = end.map_or(self.log_start_offset(), |end| end.offset);
+        Ok(DiscardedTail { directory: self.directory().to_owned(), offset, parts })
     }
 
     /// The end of the log after [`Log::truncate_to`] `offset`; `None` if that empties it. May wait for the disk.

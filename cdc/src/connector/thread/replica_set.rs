@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::suspension;
 use crate::config::{ConnectorConfig, SourceMode};
 use crate::connector::error::ConnectorError;
-use crate::postgres::{Control, Leadership, Lsn};
+use crate::postgres::{Control, Leadership, Lsn, PostgresUrl};
 use crate::preflight::slot_state;
 
 const SLOT_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -52,6 +52,14 @@ pub(in crate::connector) async fn supervise(
         let auto_init = config.auto_init;
         super::pause::revoke_used_permissions(&mut config);
         config.auto_init = auto_init;
+    }
+}
+
+impl PostgresUrl {
+    /// Whether a session can be opened. The caller sets the timeout.
+    #[doc(hidden)]
+    pub async fn is_reachable(&self) -> bool {
+        Control::connect(self).await.is_ok()
     }
 }
 

@@ -59,6 +59,34 @@ impl ReplicaLog for CatalogueReplica {
         Ok(agreement)
     }
 
+    fn agreement(&self, position: FetchPosition, is_protected: bool) -> Result<Agreement, AppendError> {
+        Ok(Agreement::of(&*self.store.log().map_err(|_| AppendError::Offline)?, position, is_protected))
+    }
+
+    fn check_tail(&self, known_epoch: i32) -> bool {
+        let _writing = self.store.writing.lock();
+        let Ok(log) = self.store.log() else { return true };
+        let (was_truncated, has_wrong_epochs) = (log.was_truncated(), log.has_wrong_epochs(known_epoch));
+        drop(log);
+        if has_wrong_epochs && !self.hub.is_leader() {
+            tracing::error!("the catalogue's leader epochs are damaged. It is copied again from another member");
+            self.keep_tail(-1, 0, true);
+            // A failure takes the log offline.
+            let _ = self.change(|| self.restart(0));
+            return false;
+        }
+        !was_truncated
+    }
+
+    fn keep_tail(&self, epoch: i32, end_offset: i64, is_unclean: bool) {
+        let Ok(log) = self.store.log() else { return };
+        if is_unclean || !log.would_lose(epoch, end_offset, self.progress.lock().high_watermark) {
+            let tail = log.tail_from(log.divergence(epoch, end_offset));
+            drop(log);
+            tail.iter().for_each(|tail| tail.keep(&*self.store.disk));
+        }
+    }
+
     fn read_for_follower(&self, offset: i64, bytes_max: usize, from: ReadFrom) -> Result<Option<LogSlice>, LogError> {
         let log = self.store.log().map_err(|error| LogError::Offline(error.to_string()))?;
         log.segments().read(offset, log.end(), bytes_max.min(READ_BYTES_MAX), from)
@@ -113,11 +141,11 @@ impl ReplicaLog for CatalogueReplica {
         let _writing = self.store.writing.lock();
         let log = self.store.log().map_err(|_| AppendError::Offline)?;
         let (offset, cleaned_offset) = (log.divergence(epoch, end_offset), log.cleaned_offset());
-        drop(log);
         let progress = self.progress.lock();
         let (applied, high_watermark) = (progress.applied, progress.high_watermark);
-        drop(progress);
-        if offset < high_watermark && !is_unclean {
+        let would_lose = log.would_lose(epoch, end_offset, high_watermark);
+        drop((progress, log));
+        if would_lose && !is_unclean {
             return Err(ReplicaError::BelowHighWatermark { offset, high_watermark });
         }
         self.change(|| match applied {

@@ -58,6 +58,10 @@ pub(super) struct Loaded {
     pub(super) next_offset: i64,
     /// The bytes whose checksums had to be verified.
     pub(super) bytes_verified: u64,
+    /// Whether bytes other than zeroes were removed from the end.
+    pub(super) was_truncated: bool,
+    /// The leader epoch of the batch that ends at `next_offset`, if it was read.
+    pub(super) last_epoch: Option<i32>,
 }
 
 /// Loads a log's segments. Only here can the end of a log move back.
@@ -71,6 +75,9 @@ pub(super) struct SegmentLoader<'a> {
     /// The base offset of the segment after the one that is being loaded.
     next_base: Option<i64>,
     bytes_verified: u64,
+    was_truncated: bool,
+    /// The end offset and the leader epoch of the last batch that was read.
+    last_batch: Option<(i64, i32)>,
 }
 
 impl<'a> SegmentLoader<'a> {
@@ -91,13 +98,17 @@ impl<'a> SegmentLoader<'a> {
             next_offset: first_offset,
             next_base: None,
             bytes_verified: 0,
+            was_truncated: false,
+            last_batch: None,
         }
     }
 
     /// Loads the segments with these base offsets, as far as they continue the log.
     pub(super) fn load(mut self, bases: &[i64], trust: &Trust, now_ms: i64) -> io::Result<Loaded> {
         self.load_segments(bases, trust, now_ms)?;
-        Ok(Loaded { segments: self.segments, next_offset: self.next_offset, bytes_verified: self.bytes_verified })
+        let Self { segments, next_offset, bytes_verified, was_truncated, last_batch, .. } = self;
+        let last_epoch = last_batch.filter(|(end, _)| *end == next_offset).map(|(_, epoch)| epoch);
+        Ok(Loaded { segments, next_offset, bytes_verified, was_truncated, last_epoch })
     }
 
     fn load_segments(&mut self, bases: &[i64], trust: &Trust, now_ms: i64) -> io::Result<()> {
@@ -120,6 +131,7 @@ impl<'a> SegmentLoader<'a> {
                     if !goes_on || self.next_offset >= trust.end {
                         // What is missing below the recovery point is told of: nothing is touched then.
                         if self.next_offset >= trust.below {
+                            self.was_truncated |= next.is_some();
                             quarantine(self.files, &bases[place + 1..], &trust.quarantined)?;
                         }
                         break;
@@ -344,7 +356,7 @@ impl<'a> SegmentLoader<'a> {
             self.epochs.note(header.leader_epoch, header.base_offset);
             last_gap = (header.base_offset > least && (at > start || start == 0)).then_some(least);
             least = header.next_offset();
-            self.next_offset = least;
+            (self.next_offset, self.last_batch) = (least, Some((least, header.leader_epoch)));
         }
         let cut = length - segment.size;
         if cut > 0 {
@@ -359,6 +371,7 @@ impl<'a> SegmentLoader<'a> {
             let is_grown = is_zero && !trust.everything && cut <= self.config.grow_ahead_bytes;
             // What a failed sync left in doubt is no evidence of anything.
             if !is_zero && self.next_offset < trust.end {
+                self.was_truncated = true;
                 let file = segment.file(self.files)?;
                 keep_cut_off(self.files, &file, segment.size, length, self.next_offset, &trust.quarantined)?;
             }

@@ -1,0 +1,107 @@
+//! An elected member that is not verified compares its logs with the other members', and copies what it lacks.
+//!
+//! Every in-sync member has acknowledged every committed record, so one intact member among those compared is enough.
+//! That is certain once a verified one, or all of them, have been compared. If one stays away, the recovery assumes
+//! that two disks have not both gone back unnoticed. Kafka's KIP-966 has a similar recovery.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::election::Situation;
+use super::event::{Action, Donor};
+use super::integrity::Standing;
+use super::row::NodeId;
+
+/// The session timeouts for which a recovery waits for a member that it can do without.
+const GRACE_TIMEOUTS: u64 = 5;
+const RETRIES_PER_TIMEOUT: u64 = 30;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub(super) struct Recovery {
+    started_ms: u64,
+    is_overdue: bool,
+    /// The members whose records this one has, with their standing at that time.
+    compared: BTreeMap<NodeId, Standing>,
+    running: Option<NodeId>,
+    /// The earliest time for the next attempt with a member.
+    retry_ms: BTreeMap<NodeId, u64>,
+}
+
+impl Recovery {
+    pub(super) fn new(now_ms: u64) -> Self {
+        Self { started_ms: now_ms, ..Self::default() }
+    }
+
+    /// Takes in the end of an [`Action::Compare`].
+    pub(super) fn compared(&mut self, standing: Option<Standing>, has_copied: bool, now_ms: u64, timeout_ms: u64) {
+        let Some(node_id) = self.running.take() else { return };
+        // A member with a corrupt batch may have records after it, which can be reached now.
+        self.compared.retain(|_, standing| !has_copied || *standing != Standing::InDoubt);
+        match standing {
+            Some(standing) => drop(self.compared.insert(node_id, standing)),
+            None => drop(self.retry_ms.insert(node_id, now_ms + timeout_ms / RETRIES_PER_TIMEOUT)),
+        }
+    }
+
+    /// Begins again, because this member may have lost what it has copied.
+    pub(super) fn restart(&mut self) {
+        self.compared.clear();
+    }
+
+    /// Begins the next comparison. Returns whether the recovery is complete.
+    pub(super) fn advance(&mut self, at: &Situation<'_>, actions: &mut Vec<Action>) -> bool {
+        self.is_overdue |= at.now_ms - self.started_ms >= GRACE_TIMEOUTS * at.settings.session_timeout_ms;
+        if self.running.is_some() {
+            return false;
+        }
+        // A member that has stored this epoch acknowledges nothing more to an earlier leader.
+        let status = |id| at.peers.status(id).filter(|it| it.row.epoch == at.row.epoch && !at.peers.is_lost(id));
+        // The previous release cannot be compared with, and relies on the in-sync set alone.
+        for node_id in at.others().filter(|id| status(*id).is_some_and(|status| status.condition.is_none())) {
+            self.compared.insert(node_id, Standing::Unverified);
+        }
+        if self.in_sync_standings(at).any(|standing| standing == Standing::Verified) {
+            return true;
+        }
+        let is_due = |id: &NodeId| !self.compared.contains_key(id) && self.retry_ms.get(id) <= Some(&at.now_ms);
+        let donors = at.others().filter(is_due).filter_map(status).map(|status| &status.member);
+        let Some(member) = donors.min_by_key(|member| !at.row.is_electable(member.node_id)) else {
+            return self.waits_for(at).is_empty();
+        };
+        self.running = Some(member.node_id);
+        let listed = at.row.member(member.node_id).unwrap_or(member);
+        actions.push(Action::Compare(Donor {
+            node_id: member.node_id,
+            address: listed.peer_address.clone(),
+            is_in_sync: at.row.is_electable(member.node_id),
+            epoch: at.row.epoch,
+            unclean_epoch: at.row.unclean_epoch,
+        }));
+        false
+    }
+
+    /// The members that may have committed records which this one lacks.
+    pub(super) fn waits_for(&self, at: &Situation<'_>) -> BTreeSet<NodeId> {
+        let is_any_intact = self.in_sync_standings(at).any(|standing| standing != Standing::InDoubt);
+        let has_two_opinions = is_any_intact && self.in_sync_standings(at).count() >= 2;
+        let is_loss_accepted = at.row.unclean_epoch == Some(at.row.epoch);
+        let is_needed = |node_id: &NodeId| match at.row.is_electable(*node_id) {
+            true => !(self.is_overdue && has_two_opinions),
+            false => !self.is_overdue && (!at.peers.is_lost(*node_id) || !(is_any_intact || is_loss_accepted)),
+        };
+        at.others().filter(|node_id| !self.compared.contains_key(node_id)).filter(is_needed).collect()
+    }
+
+    /// The standings of the in-sync members whose records this one has, its own included.
+    fn in_sync_standings(&self, at: &Situation<'_>) -> impl Iterator<Item = Standing> {
+        let all = self.compared.iter().map(|(node_id, standing)| (*node_id, *standing));
+        let all = all.chain([(at.node_id(), at.standing)]);
+        all.filter(|(node_id, _)| at.row.is_electable(*node_id)).map(|(_, standing)| standing)
+    }
+
+    /// Ends every wait, for a search in which no time passes.
+    #[cfg(test)]
+    pub(super) fn expire(&mut self) {
+        self.is_overdue = true;
+        self.retry_ms.clear();
+    }
+}

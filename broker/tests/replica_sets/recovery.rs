@@ -1,0 +1,156 @@
+//! Members whose disks have gone back or were damaged while they were down, and that are elected first.
+
+use std::path::Path;
+
+use pillion_broker::{Disk, ReplicaSetCommand};
+use pillion_wire::messages::DeleteRecordsRequest;
+use pillion_wire::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
+
+use crate::set::{DATA, Set, TOPIC};
+use crate::support::{Client, batch, create_topic, list_offset, produce, read_all, split};
+
+const SEGMENT: &str = "orders-0/00000000000000000000.log";
+const CATALOGUE: &str = "__pillion_catalogue-0/00000000000000000000.log";
+const VALUES: [&str; 3] = ["first", "second", "third"];
+/// The last bytes of a batch's base offset and leader epoch, and a byte of its records.
+const OFFSET: u64 = 7;
+const EPOCH: u64 = 15;
+const RECORDS: u64 = 63;
+
+pub(crate) fn delete_records(client: &mut Client, topic: &str, offset: i64) {
+    let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
+    let topics = vec![DeleteRecordsTopic { name: topic.to_owned(), partitions }];
+    assert_eq!(
+        client.call(&DeleteRecordsRequest { topics, timeout_ms: 20_000 }, 2).topics[0].partitions[0].error_code,
+        0
+    );
+}
+
+/// Flips a bit in one batch of a segment, counted from its last.
+fn flip(set: &Set, node: i32, segment: &str, from_last: usize, byte: u64, bit: u8) {
+    let path = Path::new(DATA).join(segment);
+    let batches = split(&set.disk(node).read_small(&path, 1 << 30).expect("it is readable").expect("it exists").into());
+    let start: usize = batches[..batches.len() - 1 - from_last].iter().map(|batch| batch.len()).sum();
+    set.disk(node).flip_bit(path, start as u64 + byte, bit).expect("it exists");
+}
+
+fn with_values(size: i32) -> Set {
+    let set = Set::formed(size, &[]);
+    VALUES.iter().for_each(|value| set.produce(value));
+    set
+}
+
+/// Stops all members at once, so that the in-sync set stays as it is.
+fn crash(set: &mut Set) {
+    set.arbiter.set_down(true);
+    set.running().into_iter().for_each(|node| set.kill(node));
+    set.arbiter.set_down(false);
+}
+
+/// Starts a pair's damaged member, and the other one only once the first has been elected and waits for it.
+fn start_damaged_first(set: &mut Set, damaged: i32) {
+    set.start(damaged);
+    let is_waiting = |status: pillion_broker::ReplicaSetStatus| status.waiting_for == [3 - damaged] && status.epoch > 0;
+    set.wait_for("the wait", || {
+        (is_waiting(set.status(damaged)) || set.status(damaged).log_failure.is_some()).then_some(())
+    });
+    assert_eq!(set.serving(), None);
+    set.start(3 - damaged);
+    set.await_in_sync(&[1, 2]);
+}
+
+#[test]
+fn a_bit_that_flips_in_a_joint_crash_loses_nothing() {
+    let places = [(2, RECORDS, 0), (0, RECORDS, 0), (1, OFFSET, 4), (0, OFFSET, 0), (1, EPOCH, 6), (0, EPOCH, 0)];
+    for (from_last, byte, bit) in places {
+        let mut set = with_values(2);
+        crash(&mut set);
+        flip(&set, 2, SEGMENT, from_last, byte, bit);
+        start_damaged_first(&mut set, 2);
+        assert_eq!(set.values(), VALUES, "byte {byte} of batch {from_last} from the last");
+        set.await_equal_replicas();
+    }
+}
+
+#[test]
+fn a_restored_member_fetches_the_topics_records_and_deletions_that_it_lacks() {
+    let mut set = with_values(2);
+    let snapshot = set.snapshot(2);
+    let mut client = set.leader_client();
+    create_topic(&mut client, "later", 1, &[]);
+    assert_eq!(produce(&mut client, "later", 0, batch(&["new"])).error_code, 0);
+    set.produce("fourth");
+    delete_records(&mut client, TOPIC, 2);
+    crash(&mut set);
+    set.restore(2, &snapshot);
+    start_damaged_first(&mut set, 2);
+    assert_eq!((set.leader(), set.values()), (2, vec!["third".to_owned(), "fourth".to_owned()]));
+    assert_eq!(read_all(&mut set.leader_client(), "later", 0).len(), 1);
+}
+
+#[test]
+fn members_with_different_damaged_logs_complete_each_other() {
+    let mut set = with_values(2);
+    assert_eq!(produce(&mut set.leader_client(), TOPIC, 1, batch(&["other"])).error_code, 0);
+    set.arbiter.set_down(true);
+    (1..=2).for_each(|node| set.stop(node));
+    set.arbiter.set_down(false);
+    for (node, log) in [(1, "orders-0"), (2, "orders-1")] {
+        set.disk(node).remove(&Path::new(DATA).join(log)).expect("it can be removed");
+    }
+    (1..=2).for_each(|node| set.start(node));
+    set.await_in_sync(&[1, 2]);
+    assert_eq!((set.values().len(), read_all(&mut set.leader_client(), TOPIC, 1).len()), (3, 1));
+    set.await_equal_replicas();
+}
+
+#[test]
+fn a_member_with_a_damaged_catalogue_or_small_file_starts_and_rejoins() {
+    let mut set = with_values(3);
+    delete_records(&mut set.leader_client(), TOPIC, 1);
+    fn flip_in(set: &Set, file: &str, text: &str) {
+        let path = Path::new(DATA).join(file);
+        let content = set.disk(3).read_small(&path, 1 << 20).expect("it is readable").expect("it exists");
+        let at = content.windows(text.len()).position(|bytes| bytes == text.as_bytes()).expect("it has the text");
+        set.disk(3).flip_bit(path, (at + text.len()) as u64, 1).expect("it exists");
+    }
+    let damages: [fn(&Set); 8] = [
+        |set| flip_in(set, "log-start-offset-checkpoint", "orders 0 "),
+        |set| flip(set, 3, CATALOGUE, 1, RECORDS, 0),
+        |set| flip(set, 3, CATALOGUE, 0, EPOCH, 6),
+        |set| flip_in(set, "pillion-catalogue-applied", "applied-"),
+        |set| flip_in(set, "pillion.replica-set", "epoch"),
+        |set| flip_in(set, "meta.properties", "directory.id="),
+        |set| flip_in(set, "meta.properties", "cluster."),
+        |set| flip_in(set, "orders-0/leader-epoch-checkpoint", "0\n1\n"),
+    ];
+    for (number, damage) in damages.into_iter().enumerate() {
+        set.stop(3);
+        damage(&set);
+        set.start(3);
+        set.await_in_sync(&[1, 2, 3]);
+        set.execute(ReplicaSetCommand::Switchover { to: Some(3) }).expect("it is in sync");
+        assert_eq!(list_offset(&mut set.client(3), TOPIC, 0, -2).offset, 1, "damage {number}");
+        assert_eq!(set.values(), VALUES[1..], "damage {number}");
+    }
+}
+
+#[test]
+fn a_follower_is_in_sync_again_only_with_the_leaders_log_start() {
+    let mut set = with_values(2);
+    set.stop(2);
+    set.await_in_sync(&[1]);
+    delete_records(&mut set.leader_client(), TOPIC, 2);
+    let held = set.disk(2).hold_syncs_of(Path::new(DATA).join("log-start-offset-checkpoint.tmp"));
+    set.start(2);
+    set.wait_for("storing the log start", || (held.waiting() > 0).then_some(()));
+    set.wait_for("catching up", || set.status(1).members[1].lag_records.filter(|lag| *lag == 0));
+    // The leader decides on every tick, thirty times per session timeout.
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    assert!(!set.status(1).members[1].is_in_sync);
+    held.release();
+    set.await_in_sync(&[1, 2]);
+    set.kill(1);
+    set.produce("fourth");
+    assert_eq!(set.values(), ["third", "fourth"]);
+}
