@@ -140,6 +140,8 @@ pub(super) struct Candidacy {
     lost_since_ms: Option<u64>,
     /// The row that holds a challenge, and the time since which it has been the current one.
     challenge: Option<(Stamp, u64)>,
+    /// Whether it no longer lets a better candidate go first.
+    is_overdue: bool,
 }
 
 impl Candidacy {
@@ -150,6 +152,7 @@ impl Candidacy {
     pub(super) fn observe(&mut self, at: &Situation<'_>) {
         self.has_crashed &= !at.leader().is_some_and(|leader| leader.is_serving);
         self.lost_since_ms = at.has_lost_leader().then(|| self.lost_since_ms.unwrap_or(at.now_ms));
+        self.is_overdue &= self.lost_since_ms.is_some();
         // In a later row, the challenge may have been cleared and made again by another member.
         let challenge = self.challenge.filter(|(stamp, _)| *stamp == at.row.stamp).unwrap_or((at.row.stamp, at.now_ms));
         self.challenge = (at.row.is_challenged && at.reaches_arbiter).then_some(challenge);
@@ -181,6 +184,7 @@ impl Candidacy {
         }
         let is_outranked = |node_id| at.peers.condition(node_id).is_some_and(|rival| rival.standing > at.standing);
         let wait_ms = match at.rivals().next() {
+            _ if self.is_overdue => 0,
             Some(_) if !at.peers.all_reach(at.settings.incarnation) => 2 * timeout_ms / 3,
             Some(_) if self.has_crashed || at.rivals().any(is_outranked) => timeout_ms / 3,
             _ if at.rivals().any(|node_id| at.row.preferred_leader == Some(node_id)) => timeout_ms / 10,
@@ -192,5 +196,13 @@ impl Candidacy {
         if is_asked || (has_waited(self.lost_since_ms, wait_ms) && supporters >= at.row.copies()) {
             at.elect(next);
         }
+    }
+}
+
+#[cfg(test)]
+impl Candidacy {
+    /// Ends the wait for other candidates, for a search in which no time passes.
+    pub(super) fn expire(&mut self) {
+        self.is_overdue = true;
     }
 }

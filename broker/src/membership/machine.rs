@@ -327,9 +327,7 @@ impl Machine {
         if let Some(row) = register.latest().filter(|_| register.is_current()) {
             integrity.observe(row, settings.member.node_id);
         }
-        if register.has_strayed(peers) {
-            register.accept_server();
-        }
+        register.return_from_copy(peers);
         let is_repairing = matches!(register.state(), ArbiterState::Repairing { .. });
         self.repairing_since_ms = is_repairing.then(|| self.repairing_since_ms.unwrap_or(*now_ms));
         let Some(at) = self.facts.situation() else { return };
@@ -506,6 +504,7 @@ impl Machine {
     #[cfg(test)]
     pub(super) fn expire(&mut self) {
         self.facts.register.expire();
+        self.candidacy.expire();
         self.term.recovery().into_iter().for_each(Recovery::expire);
     }
 }

@@ -13,6 +13,8 @@ use super::row::NodeId;
 
 /// The session timeouts for which a recovery waits for a member that it can do without.
 const GRACE_TIMEOUTS: u64 = 5;
+/// Likewise, for a member that is out of sync while this one is the only one in sync, and shows no damage.
+const SHORT_GRACE_TIMEOUTS: u64 = 2;
 const RETRIES_PER_TIMEOUT: u64 = 30;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -83,10 +85,13 @@ impl Recovery {
     pub(super) fn waits_for(&self, at: &Situation<'_>) -> BTreeSet<NodeId> {
         let is_any_intact = self.in_sync_standings(at).any(|standing| standing != Standing::InDoubt);
         let has_two_opinions = is_any_intact && self.in_sync_standings(at).count() >= 2;
-        let is_loss_accepted = at.row.unclean_epoch == Some(at.row.epoch);
+        let is_early = at.now_ms - self.started_ms < SHORT_GRACE_TIMEOUTS * at.settings.session_timeout_ms;
+        // A forced repair marks the epoch before the election's.
+        let is_loss_accepted = at.row.unclean_epoch >= Some(at.row.epoch - 1);
+        let may_lack_old_records = !has_two_opinions && (is_early || !is_any_intact) && !is_loss_accepted;
         let is_needed = |node_id: &NodeId| match at.row.is_electable(*node_id) {
             true => !(self.is_overdue && has_two_opinions),
-            false => !self.is_overdue && (!at.peers.is_lost(*node_id) || !(is_any_intact || is_loss_accepted)),
+            false => !self.is_overdue && (!at.peers.is_lost(*node_id) || may_lack_old_records),
         };
         at.others().filter(|node_id| !self.compared.contains_key(node_id)).filter(is_needed).collect()
     }

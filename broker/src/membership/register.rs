@@ -58,6 +58,8 @@ pub(super) struct Register {
     /// The last reading, if it lacks a notice that this member needs to post.
     unposted: Option<(ArbiterRow, Notice)>,
     notice_conflicts: u8,
+    /// Whether this process has read from the server of its fence.
+    has_seen_fence: bool,
 }
 
 impl Register {
@@ -74,6 +76,7 @@ impl Register {
             notices: Vec::new(),
             unposted: None,
             notice_conflicts: 0,
+            has_seen_fence: false,
         }
     }
 
@@ -226,9 +229,15 @@ impl Register {
         *fence = raised.map(|notice| notice.fence).fold(*fence, Lineage::max);
     }
 
-    /// The notice that the last reading should have had: of an applicant, or of a member that cannot write the row.
+    /// The notice that the last reading should have had. The others see a new timeline themselves, but not a rollback.
     fn missing_notice(&self, own: &Member, server: ArbiterServer) -> Option<Notice> {
-        let saved = self.latest.as_ref().filter(|saved| !self.is_current() || !saved.row.has(own))?;
+        let saved = self.latest.as_ref()?;
+        let cannot_write_address = !self.is_current() && !saved.row.members.contains(own);
+        let has_new_generation =
+            saved.fence.generation > saved.row.stamp.lineage.generation && saved.fence.server() == server;
+        if saved.row.has(own) && !cannot_write_address && !has_new_generation {
+            return None;
+        }
         Some(Notice::new(own.clone(), saved.fence, server)).filter(|notice| !self.notices.contains(notice))
     }
 
@@ -255,7 +264,7 @@ impl Register {
             }
             fence.generation = fence.generation.saturating_add(is_same_timeline.into());
         }
-        fence.timeline = server.timeline;
+        (fence.timeline, self.has_seen_fence) = (server.timeline, true);
         ArbiterState::Repairing { missing: Vec::new() }
     }
 
@@ -307,20 +316,22 @@ impl Register {
     /// Begins a repair on the server of the last reading, although it is of another system or an earlier timeline.
     pub(super) fn accept_server(&mut self) {
         let is_other = matches!(self.state, ArbiterState::OtherSystem { .. } | ArbiterState::EarlierTimeline { .. });
-        if let (true, Some(saved), Some((server, _))) = (is_other, &mut self.latest, self.seen) {
-            saved.fence = Lineage::new(saved.fence.generation.saturating_add(1), server);
-            self.state = ArbiterState::Repairing { missing: Vec::new() };
-            self.read_soon();
-        }
+        let (true, Some(saved), Some((server, _))) = (is_other, &mut self.latest, self.seen) else { return };
+        saved.fence = Lineage::new(saved.fence.generation.saturating_add(1), server);
+        self.state = ArbiterState::Repairing { missing: Vec::new() };
+        self.read_soon();
     }
 
-    /// Whether this member raised its fence on a copy of the database, and is back on the server that the others use.
-    pub(super) fn has_strayed(&self, peers: &Peers) -> bool {
-        let Some(Saved { row, fence, .. }) = &self.latest else { return false };
+    /// Begins a repair if this member raised its fence on a copy of the database, and is back on the server that the
+    /// others use. That takes a restart, because a process that alternates between two primaries should end on the new one.
+    pub(super) fn return_from_copy(&mut self, peers: &Peers) {
+        let Some(Saved { row, fence, .. }) = &self.latest else { return };
         let lineage = row.stamp.lineage;
-        let is_back = *fence != lineage && self.seen_server() == Some(lineage.server());
+        let is_back = fence.server() != lineage.server() && self.seen_server() == Some(lineage.server());
         let have_stayed = peers.running().all(|status| status.reaches_arbiter && status.fence == lineage);
-        is_back && have_stayed && peers.running().next().is_some()
+        if is_back && have_stayed && peers.running().next().is_some() && !self.has_seen_fence {
+            self.accept_server();
+        }
     }
 
     /// While a repair is pending: the newest known copy, and its members that have not handed in theirs.

@@ -46,7 +46,12 @@ impl Partition {
         isolation: Isolation,
     ) -> Result<Option<LogSlice>, LogError> {
         self.read_below(offset, bytes_max, from, |state| (state.high_watermark, state.unstable_from(isolation)))
-            .inspect_err(|error| self.read_failed(error))
+            .inspect_err(|error| {
+                let key = || (self.state.lock().log.topic_id(), self.index);
+                if error.is_damage() && !self.shared.metrics.damage.suspect(key(), offset) {
+                    self.read_failed(error);
+                }
+            })
     }
 
     /// As [`Partition::read`], below the position that `bounds` returns, or below its offset if it returns one.

@@ -283,6 +283,8 @@ impl Leader {
                 Ok(found) => read = found.map(|(records, next_offset)| (start.offset..next_offset, records)),
                 // The next heartbeat visits the log again.
                 Err(LogError::OffsetOutOfRange { .. } | LogError::Deleted) => {}
+                // Another member may have the batch intact.
+                Err(error) if error.is_damage() && self.broker.metrics.damage.suspect(key, start.offset) => {}
                 Err(error) => self.read_failed(key, log.as_deref()?, &error),
             },
         }

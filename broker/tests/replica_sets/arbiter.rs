@@ -8,21 +8,27 @@ pub(crate) struct MemoryArbiter(Mutex<State>);
 struct State {
     stored: ArbiterReading,
     is_down: bool,
+    calls: u64,
 }
 
 impl MemoryArbiter {
     pub(crate) fn new() -> Self {
         let stored = ArbiterReading { server: ArbiterServer { system_id: 7, timeline: 1 }, row: None };
-        Self(Mutex::new(State { stored, is_down: false }))
+        Self(Mutex::new(State { stored, is_down: false, calls: 0 }))
     }
 
     /// A physical copy, on the same timeline.
     pub(crate) fn copy(&self) -> Self {
-        Self(Mutex::new(State { stored: self.0.lock().stored.clone(), is_down: false }))
+        Self(Mutex::new(State { stored: self.0.lock().stored.clone(), is_down: false, calls: 0 }))
     }
 
     pub(crate) fn set_down(&self, is_down: bool) {
         self.0.lock().is_down = is_down;
+    }
+
+    /// The calls so far. Each member reads three times per session timeout.
+    pub(crate) fn calls(&self) -> u64 {
+        self.0.lock().calls
     }
 
     pub(crate) fn row(&self) -> Option<ArbiterRow> {
@@ -37,6 +43,7 @@ impl MemoryArbiter {
 
     fn call<T: Send + 'static>(&self, call: impl FnOnce(&mut ArbiterReading) -> T) -> ArbiterFuture<'_, T> {
         let mut state = self.0.lock();
+        state.calls += 1;
         let result = if state.is_down { Err(ArbiterError::new("it is down")) } else { Ok(call(&mut state.stored)) };
         Box::pin(std::future::ready(result))
     }

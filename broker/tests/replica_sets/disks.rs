@@ -80,7 +80,7 @@ fn a_followers_missing_log_is_copied_again() {
 }
 
 #[test]
-fn a_leader_that_cannot_serve_a_copy_hands_over_and_copies_the_log_again() {
+fn a_leader_that_cannot_serve_a_copy_heals_its_log_from_the_other_follower() {
     let mut set = Set::formed(3, &[]);
     set.produce("first");
     set.produce("second");
@@ -89,7 +89,7 @@ fn a_leader_that_cannot_serve_a_copy_hands_over_and_copies_the_log_again() {
     set.kill(follower);
     set.wipe(follower);
     set.start(follower);
-    set.wait_for("another leader", || set.serving().filter(|node| *node != leader));
+    set.wait_for("the healing", || set.observer(leader).healed_ranges().filter(|count| *count == 1));
     set.await_equal_replicas();
     set.await_in_sync(&[1, 2, 3]);
     assert_eq!(set.values(), ["first", "second"]);

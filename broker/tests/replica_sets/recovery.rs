@@ -145,8 +145,8 @@ fn a_follower_is_in_sync_again_only_with_the_leaders_log_start() {
     set.start(2);
     set.wait_for("storing the log start", || (held.waiting() > 0).then_some(()));
     set.wait_for("catching up", || set.status(1).members[1].lag_records.filter(|lag| *lag == 0));
-    // The leader decides on every tick, thirty times per session timeout.
-    std::thread::sleep(std::time::Duration::from_secs(1));
+    let calls = set.arbiter.calls();
+    set.wait_for("time to admit it", || (set.arbiter.calls() >= calls + 3).then_some(()));
     assert!(!set.status(1).members[1].is_in_sync);
     held.release();
     set.await_in_sync(&[1, 2]);

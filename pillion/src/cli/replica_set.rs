@@ -137,9 +137,7 @@ impl Arguments {
         };
         process::run(Kind::Tool, async {
             let (arbiter, config) = flags.access()?;
-            if command == ReplicaSetCommand::Repair {
-                await_row(&arbiter).await?;
-            }
+            let was_row_missing = command == ReplicaSetCommand::Repair && await_row(&arbiter).await?;
             let admin = ReplicaSetAdmin::connect_read_only(&arbiter, &config).await?;
             if let Some(loss) = admin.possible_loss(command).await {
                 confirm(&loss, is_confirmed)?;
@@ -147,6 +145,8 @@ impl Arguments {
             for attempt in 1..=PROOF_ATTEMPTS {
                 match ReplicaSetAdmin::connect(&arbiter, &config).await?.execute(command).await {
                     Err(error) if error.is_unproven() && attempt < PROOF_ATTEMPTS => {}
+                    // The members needed only the table.
+                    Err(_) if was_row_missing && admin.status().await?.arbiter_problem.is_none() => break,
                     outcome => {
                         outcome?;
                         break;
@@ -185,18 +185,21 @@ impl Flags {
     }
 }
 
-/// Creates a missing table, and gives the members time to insert their row. The caller reports any error of reading.
-async fn await_row(arbiter: &PostgresArbiter) -> Result<()> {
-    for poll in 0..ROW_POLLS {
-        if !arbiter.read().await.is_ok_and(|reading| reading.row.is_none()) {
+/// Returns whether the row is missing. It then creates a missing table, and gives the members time to insert their row.
+async fn await_row(arbiter: &PostgresArbiter) -> Result<bool> {
+    // The caller reports any error of reading.
+    let is_missing = async || arbiter.read().await.is_ok_and(|reading| reading.row.is_none());
+    if !is_missing().await {
+        return Ok(false);
+    }
+    arbiter.create_table().await?;
+    for _ in 0..ROW_POLLS {
+        if !is_missing().await {
             break;
-        }
-        if poll == 0 {
-            arbiter.create_table().await?;
         }
         tokio::time::sleep(ROW_POLL_INTERVAL).await;
     }
-    Ok(())
+    Ok(true)
 }
 
 /// Shows what a command would lose, and asks if there is a terminal.

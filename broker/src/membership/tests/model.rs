@@ -373,14 +373,18 @@ impl Model {
     }
 
     fn void_lost_records(&mut self) {
-        let row = self.world.primary.row.and_then(|row| Row::decode(self.rows.get(row)));
-        let Some((row, _)) = row.filter(|_| self.world.has_gone_back) else { return };
+        if !self.world.has_gone_back {
+            return;
+        }
+        // The swap of a process that has ended may still take effect.
+        let rows = self.world.primary.row.into_iter().chain(self.world.late_swap.map(|swap| swap.row));
+        let rows = rows.filter_map(|row| Row::decode(self.rows.get(row)));
         let committed = self.logs.get(self.world.committed);
         let shared = |node_id: NodeId| {
             let log = self.logs.get(self.world.hosts[node_id as usize].log);
             log.iter().zip(committed).take_while(|(own, committed)| own == committed).count()
         };
-        let kept = row.electable().map(shared).max().unwrap_or(0);
+        let kept = rows.map(|(row, _)| row.electable().map(shared).max().unwrap_or(0)).min().unwrap_or(usize::MAX);
         self.world.committed = self.logs.change(self.world.committed, |committed| committed.truncate(kept)).0;
     }
 
@@ -527,10 +531,7 @@ impl Model {
     pub(super) fn compare(&mut self, host: usize) {
         let Some((donor, epoch, is_in_sync)) = self.world.hosts[host].comparison.take() else { return };
         let donor = usize::from(donor);
-        let is_fenced = |view: &View| {
-            let is_leading = matches!(self.world.hosts[donor].term, Term::Lead(_));
-            (view.epoch == epoch && !is_leading) || self.has(Mutation::DonorNotFenced)
-        };
+        let is_fenced = |view: &View| view.epoch == epoch && !matches!(self.world.hosts[donor].term, Term::Lead(_));
         let view = (donor < HOSTS && !self.is_cut(host, donor) && !self.is_cut(donor, host)).then(|| self.view(donor));
         let Some(view) = view.flatten().filter(is_fenced) else {
             let standing = self.has(Mutation::DonorNotAwaited).then_some(Standing::Unverified);
@@ -692,6 +693,8 @@ impl Model {
             (Output::Other(Action::Drain), Term::Lead(lead)) => lead.is_draining = true,
             (Output::Other(Action::Settled), Term::Lead(_)) => {}
             (Output::Other(Action::Lead { epoch }), _) => self.lead(host, *epoch),
+            (Output::Other(Action::Follow { .. }), Term::Follow { .. })
+                if mutation == Some(Mutation::DonorNotFenced) => {}
             (Output::Other(Action::Follow { address, epoch, .. }), term) => {
                 (*term, own.comparison) = (Term::Follow { host: host_at(address), epoch: *epoch }, None);
             }

@@ -23,7 +23,7 @@ enum Fault {
     /// The new primary has any row since the start, and the old primary continues.
     Failover,
     Wipe,
-    /// A restart with a log that lacks its last record, or with the disk as it was at the beginning.
+    /// A restart with a log that lacks its last record, or with the disk as it was at the snapshot, or else at the beginning.
     GoBack,
     LogFailure,
     Switchover,
@@ -59,6 +59,8 @@ struct Bounds {
     is_fine: bool,
     /// Whether the old primary still responds after a failover.
     keeps_old_primary: bool,
+    /// Coarse steps that lead to the first state, outside the budget.
+    prefix: &'static [Step],
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -77,6 +79,7 @@ fn bounds(size: usize, floor: usize, kinds: &'static [Fault], faults: u8, writes
         budget: Budget { faults, writes, appends: 1 },
         is_fine: false,
         keeps_old_primary: true,
+        prefix: &[],
     }
 }
 
@@ -87,6 +90,10 @@ impl Bounds {
 
     fn without_old_primary(self) -> Self {
         Self { keeps_old_primary: false, ..self }
+    }
+
+    fn after(self, prefix: &'static [Step]) -> Self {
+        Self { prefix, ..self }
     }
 
     fn with_two_records(self) -> Self {
@@ -112,6 +119,8 @@ enum Step {
     Store(usize),
     Reply(usize),
     Progress(usize),
+    /// In a prefix: the moment to which [`GoBack`] restores a disk.
+    Snapshot,
     /// The second number is a peer, the number of rows that a failover loses, or 1 for a power loss or a restored disk.
     Fault(Fault, usize, usize),
 }
@@ -129,13 +138,13 @@ struct State {
 struct Search {
     bounds: Bounds,
     model: Model,
-    first: World,
+    snapshot: World,
 }
 
 impl Search {
     fn new(bounds: Bounds, mutation: Option<Mutation>) -> Self {
         let model = Model::new(bounds.size, bounds.floor, mutation, true);
-        let mut search = Self { bounds, first: model.world, model };
+        let mut search = Self { bounds, snapshot: model.world, model };
         for host in 0..bounds.size {
             search.model.start(host);
             for host in (0..=host).cycle().take(20 * (host + 1)) {
@@ -146,7 +155,12 @@ impl Search {
         }
         let view = search.model.view(0).expect("the first member runs");
         assert_eq!((view.leader, view.live_in_sync().count()), (Some(0), bounds.size));
-        Self { first: search.model.world, ..search }
+        (search.snapshot, search.bounds.is_fine) = (search.model.world, false);
+        let budget = Budget { faults: u8::MAX, writes: u8::MAX, appends: u8::MAX };
+        for step in bounds.prefix {
+            search.take(&State { world: search.model.world, budget, history: History::default() }, *step);
+        }
+        Self { bounds, ..search }
     }
 
     /// Takes the fine steps until none changes anything.
@@ -231,7 +245,9 @@ impl Search {
             LostAck => model.fetch(host, 1, false),
             Crash => model.crash(host, argument == 1),
             Wipe => model.wipe(host),
-            GoBack if argument == 1 => model.go_back(host, self.first.hosts[host].log, self.first.hosts[host].saved),
+            GoBack if argument == 1 => {
+                model.go_back(host, self.snapshot.hosts[host].log, self.snapshot.hosts[host].saved)
+            }
             GoBack => {
                 let log = model.shortened(host, 1);
                 model.go_back(host, log, model.world.hosts[host].saved);
@@ -257,6 +273,7 @@ impl Search {
         match step {
             Step::Append(host) => budget.appends -= u8::from(model.append(host)),
             Step::Fetch(host) => model.fetch(host, 1, true),
+            Step::Snapshot => self.snapshot = world,
             Step::Compare(host) => model.compare(host),
             Step::Call { host, is_on_old_primary } => {
                 if world.hosts[host].call.is_none() {
@@ -303,6 +320,9 @@ impl Search {
         let mut history = History::default();
         history[0] = self.model.world.primary.row;
         let first = State { world: self.model.world, budget: self.bounds.budget, history };
+        if let Some(violation) = first.world.violation {
+            return Err((violation, Vec::new()));
+        }
         let mut seen: HashSet<u64, FastHash> = HashSet::default();
         // For each state after the first: its predecessor, and the index of the step.
         let mut origins: Vec<(u32, u8)> = vec![(0, 0)];
@@ -346,8 +366,52 @@ fn assert_safe(all: &[Bounds]) {
 
 #[test]
 fn no_state_within_small_bounds_is_unsafe() {
-    assert_safe(&[bounds(2, 1, ALL, 1, 2), bounds(2, 2, ALL, 1, 2), bounds(3, 2, &[Cut, Crash, Failover], 1, 1)]);
+    assert_safe(&[
+        bounds(2, 1, ALL, 1, 2),
+        bounds(2, 2, ALL, 1, 2),
+        bounds(2, 2, &[Cut, GoBack], 2, 1),
+        bounds(3, 2, &[Cut, Crash, GoBack, Failover], 1, 1),
+    ]);
 }
+
+const fn call(host: usize) -> Step {
+    Step::Call { host, is_on_old_primary: false }
+}
+
+/// The snapshot has two uncommitted records of node 0, in whose place node 1 then commits one.
+const OUTLIVED_TAIL: &[Step] = &[
+    Step::Append(0),
+    Step::Append(0),
+    Step::Snapshot,
+    Step::Fault(Cut, 1, 0),
+    call(1),
+    Step::Append(1),
+    Step::Restore(1, 0),
+];
+
+/// Node 1 acknowledges a record to node 0 and loses it. It is elected without node 0, and compares with node 2.
+const FORGOTTEN_ACKNOWLEDGEMENT: &[Step] = &[
+    Step::Append(0),
+    Step::Fetch(1),
+    Step::Fault(GoBack, 1, 0),
+    call(1),
+    Step::Fault(Cut, 0, 0),
+    call(1),
+    call(1),
+    Step::Compare(1),
+];
+
+/// Nodes 1 and 2 commit a record without node 0. Then node 2 is restored, and reaches only node 0.
+const RESTORED_BESIDE_DEPOSED_LEADER: &[Step] = &[
+    Step::Fault(Cut, 0, 0),
+    call(1),
+    Step::Fetch(2),
+    Step::Append(1),
+    Step::Fetch(2),
+    Step::Fault(Cut, 2, 1),
+    Step::Fault(GoBack, 2, 1),
+    Step::Restore(2, 0),
+];
 
 /// Each rule, with bounds that are just large enough to need it.
 fn rules() -> [(Mutation, Bounds); 16] {
@@ -360,23 +424,27 @@ fn rules() -> [(Mutation, Bounds); 16] {
         (Mutation::EpochReused, bounds(2, 1, &[Cut, LostAck, Crash], 3, 1).with_two_records()),
         (Mutation::NoGate, bounds(2, 2, &[Crash], 2, 2)),
         (Mutation::NoRepair, bounds(2, 1, &[Cut, Failover], 2, 2)),
-        (Mutation::DirectoryIdReused, bounds(2, 1, &[Wipe], 1, 1)),
+        (Mutation::DirectoryIdReused, bounds(2, 1, &[Cut, Wipe], 2, 2)),
         (Mutation::NoRecovery, bounds(2, 2, &[GoBack], 1, 1)),
         (Mutation::ShrinkBeforeRecovery, bounds(2, 1, &[Cut, GoBack], 2, 1)),
         (Mutation::DonorNotAwaited, bounds(2, 2, &[Cut, GoBack], 2, 1)),
-        (Mutation::EpochsNotCompared, bounds(2, 2, &[Crash, GoBack], 2, 2).with_two_records()),
-        (Mutation::DonorNotFenced, bounds(3, 2, &[Cut, GoBack], 2, 1)),
+        (Mutation::EpochsNotCompared, bounds(2, 1, &[Crash, GoBack], 2, 2).after(OUTLIVED_TAIL)),
+        (Mutation::DonorNotFenced, bounds(3, 2, &[], 0, 0).after(FORGOTTEN_ACKNOWLEDGEMENT).fine()),
         (Mutation::VerifiedEarly, bounds(2, 1, &[Cut, GoBack], 2, 1).with_two_records()),
-        (Mutation::VerifiedByDeposedLeader, bounds(3, 2, &[Cut, GoBack], 3, 2)),
+        (Mutation::VerifiedByDeposedLeader, bounds(3, 2, &[], 0, 1).after(RESTORED_BESIDE_DEPOSED_LEADER)),
     ]
 }
 
 #[test]
 fn removing_any_rule_gives_a_counterexample() {
+    let mut needless = Vec::new();
     for (mutation, bounds) in rules() {
-        let (violation, steps) = Search::new(bounds, Some(mutation)).run().expect_err("the rule is needed");
-        println!("{mutation:?}: {violation:?} after {steps:?}");
+        match Search::new(bounds, Some(mutation)).run() {
+            Err((violation, steps)) => println!("{mutation:?}: {violation:?} after {steps:?}"),
+            Ok(states) => needless.push((mutation, states)),
+        }
     }
+    assert_eq!(needless, [], "these rules are not needed within their bounds");
 }
 
 #[test]

@@ -258,7 +258,7 @@ impl Copier {
     fn fail(&mut self, key: LogKey, error: &(dyn Error + 'static)) {
         // The member learns of a full disk from its reserve, and the catalogue must still be copied.
         let is_full = is_out_of_space(error) || matches!(error.downcast_ref(), Some(AppendError::OutOfSpace));
-        if !is_full {
+        if !is_full || self.shared.broker.partitions.space.reserve().is_none() {
             self.shared.report_failure(key, error);
         }
         self.give_up(key);
