@@ -25,6 +25,7 @@ FAULTS = [*SIGNALS, "switchover"]
 GROUPS = ["loads", *FAULTS, "memory", "single"]
 PILLION, KAFKA, UNSYNCED = "Pillion", "Kafka", "Kafka without syncs"
 AFTER, BEFORE = "A single pillion", "The earlier pillion"
+EARLIER_SET = "The earlier replica set"
 WARM_UP_ROUNDS = 2
 FOOTNOTES = """\
 Each cell has the median, then the value of each round. A ratio is pillion's median divided by the one to its left.
@@ -98,10 +99,21 @@ def measure_all(options: argparse.Namespace, folder: Path, report: Report) -> No
     pillion, bench, seconds = options.pillion.resolve(), options.bench.resolve(), options.seconds
     rounds = range(1, options.rounds + 1)
 
-    def failovers(side: str, cluster: Cluster, faults: list[str]) -> None:
+    builds = [(PILLION, pillion), *([(EARLIER_SET, options.before.resolve())] if options.before else [])]
+
+    def failovers(sides: list[tuple[str, Cluster]], faults: list[str]) -> None:
         for turn in rounds:
             for fault in (fault for fault in faults if fault in options.only):
-                report.measure(side, f"{fault}, round {turn}", failover(cluster, pillion, fault))
+                for side, cluster in sides[:: 1 if turn % 2 else -1]:
+                    program = dict(builds).get(side, pillion)
+                    report.measure(side, f"{fault}, round {turn}", failover(cluster, program, fault))
+
+    def start_sets(stack: ExitStack, name: str) -> list[tuple[str, Cluster]]:
+        sets = []
+        for index, (side, program) in enumerate(builds):
+            with report.attempt(f"starting {program}"):
+                sets.append((side, stack.enter_context(pillion_members(program, folder / f"{name}{index}"))))
+        return sets
 
     def interleaved_loads(sides: list[tuple[str, Cluster]]) -> None:
         for turn in rounds:
@@ -109,8 +121,8 @@ def measure_all(options: argparse.Namespace, folder: Path, report: Report) -> No
                 report.measure(side, f"loads, round {turn}", loads(cluster, bench, seconds, side != UNSYNCED))
 
     if set(FAULTS) & set(options.only):
-        with report.attempt("starting pillion"), pillion_members(pillion, folder / "failovers") as members:
-            failovers(PILLION, members, FAULTS)
+        with ExitStack() as pillions:
+            failovers(start_sets(pillions, "failovers"), FAULTS)
     if "memory" in options.only:
         with report.attempt("starting pillion in 64 MiB"), pillion_members(pillion, folder / "memory", True) as members:
             for turn in rounds:
@@ -132,18 +144,16 @@ def measure_all(options: argparse.Namespace, folder: Path, report: Report) -> No
             for side, cluster in sides * WARM_UP_ROUNDS:
                 report.measure(side, "warm-up", loads(cluster, bench, seconds, side != UNSYNCED), is_warm_up=True)
             with ExitStack() as pillions:
-                with report.attempt("starting pillion"):
-                    sides.append((PILLION, pillions.enter_context(pillion_members(pillion, folder / "loads"))))
-                interleaved_loads(sides)
+                interleaved_loads(sides + start_sets(pillions, "loads"))
         if nodes:
-            failovers(KAFKA, nodes, list(SIGNALS))
+            failovers([(KAFKA, nodes)], list(SIGNALS))
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("pillion", type=Path)
     parser.add_argument("bench", type=Path, help="the load generator, pillion-bench")
-    parser.add_argument("--before", type=Path, help="an earlier pillion, for the group `single`")
+    parser.add_argument("--before", type=Path, help="an earlier pillion, to compare its replica set and its single node")
     parser.add_argument("--only", nargs="+", choices=GROUPS, default=GROUPS)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=int, default=4, help="the duration of a bulk load; the others grow with it")
@@ -168,7 +178,7 @@ def main() -> None:
             signal.alarm(0)
         except KeyboardInterrupt:
             report.failures.append("the run was interrupted or reached its time limit")
-        report.print_table(PILLION, KAFKA, UNSYNCED)
+        report.print_table(PILLION, KAFKA, UNSYNCED, *([EARLIER_SET] if options.before else []))
         report.print_table(AFTER, BEFORE)
         print(FOOTNOTES)
         print(f"It took {time.monotonic() - report.started:.0f} s. CPU steal time: {steal_percent(ticks):.1f} %.")
