@@ -152,7 +152,7 @@ pub(crate) enum Action {
     /// with that address is in progress, one more must follow it. Unanswered peers are retried by the machine.
     Send { node_id: NodeId, address: String },
     /// After [`Action::Idle`], take each of the donor's logs that is later than the local one, by its last epoch and then
-    /// by its end offset. The donor must have stopped following earlier epochs. [`Event::Compared`] or
+    /// by its end offset. An in-sync donor must have stopped following earlier epochs. [`Event::Compared`] or
     /// [`Event::Resigned`] must follow, unless another role does.
     Compare(Donor),
     /// End an earlier leadership, or stop fetching so that no further acknowledgement leaves, and only then open a

@@ -1,8 +1,8 @@
 //! An elected member that is not verified compares its logs with the other members', and copies what it lacks.
 //!
 //! Every in-sync member has acknowledged every committed record, so one intact member among those compared is enough.
-//! That is certain once a verified one, or all of them, have been compared. If one stays away, the recovery assumes
-//! that two disks have not both gone back unnoticed. Kafka's KIP-966 has a similar recovery.
+//! That is certain once a verified one, or all of them, have been compared. If one stays away, the recovery needs
+//! two that show no damage, and assumes that not both have gone back. Kafka's KIP-966 has a similar recovery.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,6 +10,7 @@ use super::election::Situation;
 use super::event::{Action, Donor};
 use super::integrity::Standing;
 use super::row::NodeId;
+use super::status::Status;
 
 /// The session timeouts for which a recovery waits for a member that it can do without.
 const GRACE_TIMEOUTS: u64 = 5;
@@ -55,8 +56,9 @@ impl Recovery {
         if self.running.is_some() {
             return false;
         }
-        // A member that has stored this epoch acknowledges nothing more to an earlier leader.
-        let status = |id| at.peers.status(id).filter(|it| it.row.epoch == at.row.epoch && !at.peers.is_lost(id));
+        // An in-sync member must have stored this epoch, so that it acknowledges nothing more to an earlier leader.
+        let is_ready = |it: &&Status| it.row.epoch == at.row.epoch || !at.row.is_electable(it.member.node_id);
+        let status = |id| at.peers.status(id).filter(is_ready).filter(|_| !at.peers.is_lost(id));
         // The previous release cannot be compared with, and relies on the in-sync set alone.
         for node_id in at.others().filter(|id| status(*id).is_some_and(|status| status.condition.is_none())) {
             self.compared.insert(node_id, Standing::Unverified);
@@ -83,8 +85,8 @@ impl Recovery {
 
     /// The members that may have committed records which this one lacks.
     pub(super) fn waits_for(&self, at: &Situation<'_>) -> BTreeSet<NodeId> {
-        let is_any_intact = self.in_sync_standings(at).any(|standing| standing != Standing::InDoubt);
-        let has_two_opinions = is_any_intact && self.in_sync_standings(at).count() >= 2;
+        let undamaged = self.in_sync_standings(at).filter(|standing| *standing != Standing::InDoubt).count();
+        let (is_any_intact, has_two_opinions) = (undamaged > 0, undamaged >= 2);
         let is_early = at.now_ms - self.started_ms < SHORT_GRACE_TIMEOUTS * at.settings.session_timeout_ms;
         // A forced repair marks the epoch before the election's.
         let is_loss_accepted = at.row.unclean_epoch >= Some(at.row.epoch - 1);

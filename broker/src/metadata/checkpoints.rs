@@ -38,6 +38,9 @@ pub(crate) struct Checkpoints {
     /// `None` without a readable file.
     recovery_points: Option<Offsets>,
     log_starts: Offsets,
+    /// Whether a member wrote `log_starts`, which then lists every log that does not start at 0.
+    lists_all_starts: bool,
+    has_lost_starts: bool,
     cleaned: Offsets,
     high_watermarks: Offsets,
     clean: bool,
@@ -53,10 +56,32 @@ impl Checkpoints {
     pub(crate) fn read(disk: &dyn Disk, root: &Path, clean: bool, now_ms: i64) -> io::Result<Self> {
         let log_starts = read(disk, &root.join(LOG_STARTS))?;
         let recovery_points = read(disk, &root.join(RECOVERY_POINTS))?.filter(|_| log_starts.is_some());
-        let log_starts = log_starts.unwrap_or_default();
+        let (is_missing, mut log_starts) = (log_starts.is_none(), log_starts.unwrap_or_default());
+        let lists_all_starts = log_starts.remove(CHECKSUM).is_some();
         let cleaned = read(disk, &root.join(CLEANED))?.unwrap_or_default();
-        let high_watermarks = read(disk, &root.join(HIGH_WATERMARKS))?.unwrap_or_default();
-        Ok(Self { recovery_points, log_starts, cleaned, high_watermarks, clean, now_ms })
+        let high_watermarks = read(disk, &root.join(HIGH_WATERMARKS))?;
+        let (has_lost_starts, high_watermarks) =
+            (is_missing && high_watermarks.is_some(), high_watermarks.unwrap_or_default());
+        Ok(Self {
+            recovery_points,
+            log_starts,
+            lists_all_starts,
+            has_lost_starts,
+            cleaned,
+            high_watermarks,
+            clean,
+            now_ms,
+        })
+    }
+
+    /// Whether a log that starts after its [`Opening::log_start_offset`] has lost its first segments.
+    pub(crate) fn lists_all_starts(&self) -> bool {
+        self.lists_all_starts
+    }
+
+    /// Whether a member's file of log starts is damaged or missing, so that deleted records may have returned.
+    pub(crate) fn has_lost_starts(&self) -> bool {
+        self.has_lost_starts
     }
 
     /// The offset below which a replica knew its records to be committed.
@@ -88,11 +113,12 @@ fn offset_of(offsets: &Offsets, topic: &str, partition: i32) -> Option<i64> {
 pub(crate) fn forget(disk: &dyn Disk, root: &Path, partitions: &[(Arc<str>, i32)]) -> io::Result<()> {
     let forgotten: HashSet<_> = partitions.iter().map(|(topic, index)| (&**topic, *index)).collect();
     for path in [CLEANED, LOG_STARTS, RECOVERY_POINTS, HIGH_WATERMARKS].map(|name| root.join(name)) {
-        let Some(offsets) = read(disk, &path)? else { continue };
+        let Some(mut offsets) = read(disk, &path)? else { continue };
+        let has_checksum = offsets.remove(CHECKSUM).is_some();
         let all =
             offsets.iter().flat_map(|(topic, all)| all.iter().map(move |(index, offset)| (&**topic, *index, *offset)));
         let kept = all.filter(|(topic, index, _)| !forgotten.contains(&(*topic, *index))).collect();
-        let kept = if path.ends_with(LOG_STARTS) { with_checksum(kept) } else { kept };
+        let kept = if has_checksum { with_checksum(kept) } else { kept };
         disk.replace_small(&path, offset_checkpoint::encode(kept).as_bytes())?;
     }
     Ok(())
@@ -196,9 +222,7 @@ fn contents<'a>(
 }
 
 fn with_checksum(mut entries: Vec<(&str, i32, i64)>) -> Vec<(&str, i32, i64)> {
-    if !entries.is_empty() {
-        entries.push((CHECKSUM, 0, checksum(entries.iter().copied())));
-    }
+    entries.push((CHECKSUM, 0, checksum(entries.iter().copied())));
     entries
 }
 
@@ -206,18 +230,19 @@ fn checksum<'a>(entries: impl Iterator<Item = (&'a str, i32, i64)>) -> i64 {
     crc32c::crc32c(offset_checkpoint::encode(entries).as_bytes()).into()
 }
 
-/// The entries without their checksum; `None` if they have a wrong one.
-fn verified(mut entries: Vec<(String, i32, i64)>) -> Option<Vec<(String, i32, i64)>> {
-    let stored = entries.pop_if(|(topic, ..)| topic == CHECKSUM);
-    let computed = || checksum(entries.iter().map(|(topic, index, offset)| (&**topic, *index, *offset)));
-    stored.is_none_or(|(.., stored)| stored == computed()).then_some(entries)
+/// Whether the entries have no checksum, or the right one.
+fn is_intact(entries: &[(String, i32, i64)]) -> bool {
+    let Some(((_, _, stored), others)) = entries.split_last().filter(|((topic, ..), _)| topic == CHECKSUM) else {
+        return true;
+    };
+    *stored == checksum(others.iter().map(|(topic, index, offset)| (&**topic, *index, *offset)))
 }
 
 fn read(disk: &dyn Disk, path: &Path) -> io::Result<Option<Offsets>> {
     let Some(content) = disk.read_small(path, FILE_BYTES_MAX)? else { return Ok(None) };
     // An empty one is what some file systems leave of any in a crash.
     let text = String::from_utf8(content).ok().filter(|text| !text.is_empty());
-    let decoded = text.and_then(|text| offset_checkpoint::decode(&text).ok()).and_then(verified);
+    let decoded = text.and_then(|text| offset_checkpoint::decode(&text).ok()).filter(|entries| is_intact(entries));
     let Some(entries) = decoded else {
         tracing::warn!(path = %path.display(), "ignoring a checkpoint file that cannot be read");
         return Ok(None);

@@ -33,7 +33,9 @@ impl State {
         if let Some(offline) = &self.unreadable {
             return offline.checkpoint;
         }
-        let (planned, moved) = (self.planned_start, self.log.moved_start());
+        // A member records every start, so that it can tell lost segments from deleted ones.
+        let own = self.replica.as_ref().map(|_| self.log.log_start_offset()).filter(|start| *start > 0);
+        let (planned, moved) = (self.planned_start, own.or(self.log.moved_start()));
         let start = planned.map_or(moved, |planned| Some(planned.max(self.log.log_start_offset())));
         let rewind = self.replica.as_ref().and_then(|replica| replica.rewind()).unwrap_or(Rewind::UNLIMITED);
         PartitionCheckpoint {

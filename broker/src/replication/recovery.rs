@@ -23,12 +23,15 @@ use crate::membership::{Donor, Standing};
 use crate::partition::{Agreement, FetchPosition, LogKey, ReplicaError, ReplicaLog, ReplicaPositions};
 use crate::state::BrokerState;
 
+/// A request with the epoch of the election, and whether the donor must have stopped following earlier ones.
+type Envelope<R> = (i32, bool, R);
+
 #[derive(Serialize, Deserialize)]
 enum Request {
     /// The response is [`Ends`].
-    Ends { epoch: i32, skip: usize },
+    Ends { skip: usize },
     /// The response is a [`Read`]. `cleaned_offset` is that of the last response for this log.
-    Read { epoch: i32, log: (u128, i32), position: (i64, i32, i64), cleaned_offset: Option<i64> },
+    Read { log: (u128, i32), position: (i64, i32, i64), cleaned_offset: Option<i64> },
 }
 
 /// One page of the donor's logs, the catalogue first.
@@ -84,6 +87,7 @@ pub(crate) struct Comparison {
     pub(crate) is_incomplete: bool,
     /// The damaged local logs that the donor has intact. The caller discards them, and compares again.
     pub(crate) replaceable: Vec<(Arc<str>, i32)>,
+    has_moved_starts: bool,
     broker: Arc<BrokerState>,
     client: PeerClient,
     donor: Donor,
@@ -96,6 +100,7 @@ impl Comparison {
             has_copied: false,
             has_lost_records: false,
             is_incomplete: false,
+            has_moved_starts: false,
             replaceable: Vec::new(),
             broker,
             client,
@@ -109,19 +114,30 @@ impl Comparison {
     /// # Errors
     /// The reason, for the log.
     pub(crate) async fn run(&mut self) -> Result<Standing, String> {
-        let (mut standing, mut next, mut has_moved_starts) = (Standing::Verified, Some(0), false);
+        let (mut standing, mut next) = (Standing::Verified, Some(0));
+        let own_epoch =
+            self.broker.catalogue.replica_log().and_then(|log| log.positions().ok()).map(|it| it.latest_epoch);
+        // Each leader begins with a record in the catalogue, which shows whether the donor has missed one.
+        let mut donor_epoch = None;
         while let Some(skip) = next {
-            let (ends, _): (Ends, _) = self.call(&Request::Ends { epoch: self.donor.epoch, skip }).await?;
+            let (ends, _): (Ends, _) = self.call(&Request::Ends { skip }).await?;
             (standing, next) = (standing.min(ends.standing), ends.next.filter(|next| *next > skip));
             for theirs in ends.logs {
+                donor_epoch = donor_epoch.or((theirs.key() == CATALOGUE).then_some(theirs.epoch));
                 let Some((log, own)) = self.local_log(&theirs) else { continue };
+                // The tail of such a member was never committed, unless it knows better, or an operator gave it up.
+                let is_given_up = donor_epoch < self.donor.unclean_epoch && own_epoch >= self.donor.unclean_epoch;
+                let is_outdated = !self.donor.is_in_sync && donor_epoch < own_epoch;
+                if is_outdated && (is_given_up || theirs.high_watermark <= own.log_end_offset) {
+                    continue;
+                }
                 let (copied, broker) = (self.copy(&log, own, &theirs).await, Arc::clone(&self.broker));
                 if !copied.map_err(|error| format!("{}: {error}", log_name(&broker, theirs.key())))? {
                     let (log, donor) = (log_name(&broker, theirs.key()), self.donor.node_id);
                     tracing::error!(log, donor, "a member's copy of a log is later than this one's, but is damaged");
                     (standing, self.is_incomplete) = (Standing::InDoubt, true);
                 }
-                has_moved_starts |= log.adopt(theirs.high_watermark, theirs.start);
+                self.has_moved_starts |= log.adopt(theirs.high_watermark, theirs.start);
                 if theirs.key() == CATALOGUE {
                     blocking(move || broker.apply_committed_catalogue())
                         .await?
@@ -129,7 +145,7 @@ impl Comparison {
                 }
             }
         }
-        if has_moved_starts {
+        if self.has_moved_starts {
             let broker = Arc::clone(&self.broker);
             blocking(move || broker.write_checkpoints()).await?.map_err(|error| causes::text(&error))?;
         }
@@ -164,7 +180,7 @@ impl Comparison {
         while step.is_some() || theirs.is_later_than(&own) {
             if step.is_none() {
                 let position = (own.log_end_offset, own.latest_epoch, own.log_start_offset);
-                let request = Request::Read { epoch: self.donor.epoch, log: theirs.log, position, cleaned_offset };
+                let request = Request::Read { log: theirs.log, position, cleaned_offset };
                 let (read, batches): (Read, _) = self.call(&request).await?;
                 (cleaned_offset, step) = (Some(read.cleaned_offset), Some((read.step, batches)));
             }
@@ -178,6 +194,7 @@ impl Comparison {
             let applied =
                 blocking(move || apply(&broker, for_change, step, &batches, cleaned_offset.unwrap_or(0))).await?;
             let before = std::mem::replace(&mut own, log.positions().map_err(|error| causes::text(&error))?);
+            self.has_moved_starts |= own.log_start_offset != before.log_start_offset;
             self.has_copied |= !is_removal && own != before;
             self.has_lost_records |= is_removal && own.log_end_offset < before.log_end_offset;
             match applied {
@@ -211,7 +228,8 @@ impl Comparison {
     }
 
     async fn call<T: DeserializeOwned>(&self, request: &Request) -> Result<(T, Bytes), String> {
-        let request = serde_json::to_vec(request).map_err(|error| error.to_string())?;
+        let request: Envelope<_> = (self.donor.epoch, self.donor.is_in_sync, request);
+        let request = serde_json::to_vec(&request).map_err(|error| error.to_string())?;
         let timeout = Duration::max(self.broker.config.cluster.session_timeout, Duration::from_secs(1));
         let call = self.stopping.run_until_cancelled(self.client.call(RequestKind::Recover, &request, timeout));
         let mut line = call.await.ok_or("this member no longer leads")?.map_err(|error| error.to_string())?;

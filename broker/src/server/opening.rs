@@ -1,6 +1,7 @@
 //! Opening the partitions of all topics at start: several at once, for each waits for the disk.
 
 use std::collections::HashMap;
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,7 +12,7 @@ use uuid::Uuid;
 use crate::metadata::catalogue::Topic;
 
 use crate::config::topic::TopicConfig;
-use crate::metadata::checkpoints::Checkpoints;
+use crate::metadata::checkpoints::{Checkpoints, LOG_STARTS};
 use crate::partition::{Partition, PartitionShared};
 use crate::storage::data_directory::DataDirectoryError;
 use crate::storage::disk::Disk;
@@ -94,7 +95,20 @@ fn open_partition(
     let internal = is_internal(&name);
     let opening = checkpoints.opening(&name, index);
     let files = Arc::clone(&shared.files);
-    let partition = match Log::open(Arc::clone(&files), &directory, topic.id, Arc::clone(config), opening) {
+    // The other members would adopt such a log's start, and delete their copies too.
+    let has_all_segments = |log: Log| {
+        match (log.log_start_offset(), opening.log_start_offset) {
+        (found, recorded) if found > recorded && shared.replication.is_some() && checkpoints.lists_all_starts() => {
+            Err(log.failed(io::Error::other(format!(
+                "the segments from offset {recorded} to {found} are missing. The log is copied again from another member. \
+                 If none has it, stop this member and delete {LOG_STARTS} to continue without them"
+            ))))
+        }
+        _ => Ok(log),
+    }
+    };
+    let opened = Log::open(Arc::clone(&files), &directory, topic.id, Arc::clone(config), opening);
+    let partition = match opened.and_then(has_all_segments) {
         Ok(log) => Partition::new(name, index, internal, log, shared),
         Err(error) => {
             let log = Log::nothing(files, &directory, topic.id, Arc::clone(config));

@@ -122,6 +122,7 @@ impl Storage {
         replay_journal(shared.disk(), &root, is_journal_obsolete, &known)?;
         let unreadable = |source| StartError::DataDirectory(DataDirectoryError::Io { path: root.clone(), source });
         let checkpoints = Checkpoints::read(shared.disk(), &root, clean, now_ms()).map_err(unreadable)?;
+        shared.replication.iter().filter(|_| checkpoints.has_lost_starts()).for_each(|hub| hub.report_lost_starts());
         let opened = open_topics(known, &root, &checkpoints, &shared, settings.config().log.recovery_threads);
         let is_first_start = opened.is_empty() && catalogue.is_new();
         if !clean && !is_first_start {

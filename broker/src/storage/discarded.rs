@@ -70,12 +70,12 @@ pub(crate) fn keep_segments(disk: &dyn Disk, directory: &Path) {
     let move_newest = || {
         let ((entry, allowed), mut moved) = (reserve(disk, directory, bytes)?, 0);
         for segment in &segments {
-            let length = length(&segment.path);
-            if moved + length > allowed {
-                break;
+            let (kept, path) = (length(&segment.path).min(allowed - moved), entry.join(&segment.name));
+            if kept > 0 {
+                disk.rename(&segment.path, &path)?;
+                disk.open_existing(&path)?.truncate(kept)?;
             }
-            disk.rename(&segment.path, &entry.join(&segment.name))?;
-            moved += length;
+            moved += kept;
         }
         sync_names(disk, &entry).map(|()| (entry, moved))
     };

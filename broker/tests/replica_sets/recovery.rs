@@ -3,11 +3,13 @@
 use std::path::Path;
 
 use pillion_broker::{Disk, ReplicaSetCommand};
-use pillion_wire::messages::DeleteRecordsRequest;
 use pillion_wire::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
+use pillion_wire::messages::{DeleteRecordsRequest, ProduceRequest};
 
 use crate::set::{DATA, Set, TOPIC};
-use crate::support::{Client, batch, create_topic, list_offset, produce, read_all, split};
+use crate::support::{
+    Client, batch, create_topic, list_offset, produce, produce_request, produce_with, read_all, split,
+};
 
 const SEGMENT: &str = "orders-0/00000000000000000000.log";
 const CATALOGUE: &str = "__pillion_catalogue-0/00000000000000000000.log";
@@ -153,4 +155,45 @@ fn a_follower_is_in_sync_again_only_with_the_leaders_log_start() {
     set.kill(1);
     set.produce("fourth");
     assert_eq!(set.values(), ["third", "fourth"]);
+}
+
+#[test]
+fn lost_segments_and_lost_log_starts_do_not_spread_from_a_running_follower() {
+    let damages: [fn(&Set); 2] = [
+        |set| set.disk(3).remove(Path::new("/data/small-0/00000000000000000001.log")).expect("it can be removed"),
+        |set| set.disk(3).flip_bit("/data/log-start-offset-checkpoint", 4, 0).expect("it exists"),
+    ];
+    for damage in damages {
+        let set = with_values(3);
+        let mut client = set.leader_client();
+        create_topic(&mut client, "small", 1, &[("segment.bytes", "14")]);
+        VALUES.iter().for_each(|value| assert_eq!(produce(&mut client, "small", 0, batch(&[value])).error_code, 0));
+        [TOPIC, "small"].into_iter().for_each(|topic| delete_records(&mut client, topic, 1));
+        let first = Path::new("/data/small-0/00000000000000000000.log");
+        set.wait_for("the deletion", || set.disk(3).length_of(first).is_ok_and(|found| found.is_none()).then_some(()));
+        damage(&set);
+        // The first attempt makes the member open its logs again, and find the damage.
+        let leads = || set.execute(ReplicaSetCommand::Switchover { to: Some(3) }).is_ok() || set.serving() == Some(3);
+        set.wait_for("the switchover", || (leads() && set.status(3).log_failure.is_none()).then_some(()));
+        set.await_in_sync(&[1, 2, 3]);
+        assert_eq!(set.values(), VALUES[1..]);
+        assert_eq!(read_all(&mut set.leader_client(), "small", 0).len(), 2);
+    }
+}
+
+#[test]
+fn a_recovery_does_not_revive_the_uncommitted_tail_of_an_earlier_leader() {
+    let mut set = with_values(2);
+    set.arbiter.set_down(true);
+    set.stop(2);
+    let request = ProduceRequest { acks: 1, ..produce_request(TOPIC, 0, batch(&["uncommitted"])) };
+    assert_eq!(produce_with(&mut set.client(1), &request, 12).error_code, 0);
+    set.stop(1);
+    set.arbiter.set_down(false);
+    set.start(2);
+    set.wait_for("the election", || set.execute(ReplicaSetCommand::ElectUnclean { node_id: 2 }).ok());
+    set.stop(2);
+    (1..=2).for_each(|node| set.start(node));
+    set.await_in_sync(&[1, 2]);
+    assert_eq!(set.values(), VALUES);
 }

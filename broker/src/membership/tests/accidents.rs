@@ -45,8 +45,8 @@ fn a_member_whose_log_went_back_leads_with_the_others_records() {
 }
 
 #[test]
-fn a_recovery_does_without_one_of_three_only_after_a_while_and_with_an_undamaged_member() {
-    for (in_doubt, does_without) in [(0..0, true), (0..1, true), (0..2, false)] {
+fn a_recovery_does_without_one_of_three_only_after_a_while_and_with_two_undamaged_members() {
+    for (in_doubt, does_without) in [(0..0, true), (0..1, false), (0..2, false)] {
         let mut set = formed(3, 2);
         (0..3).for_each(|host| set.kill(host));
         (0..2).for_each(|host| set.model.start(host));

@@ -185,6 +185,8 @@ pub(super) struct World {
     leaders: Id,
     pub(super) lost_disks: u8,
     pub(super) has_gone_back: bool,
+    /// The epoch in which records became void. A leader that was deposed before may still show them.
+    voided_epoch: Option<i32>,
     pub(super) violation: Option<Violation>,
 }
 
@@ -273,6 +275,7 @@ impl Model {
             leaders: empty,
             lost_disks: 0,
             has_gone_back: false,
+            voided_epoch: None,
             violation: None,
         };
         let configured = if mutation == Some(Mutation::NoFloor) { 1 } else { floor };
@@ -379,12 +382,16 @@ impl Model {
         // The swap of a process that has ended may still take effect.
         let rows = self.world.primary.row.into_iter().chain(self.world.late_swap.map(|swap| swap.row));
         let rows = rows.filter_map(|row| Row::decode(self.rows.get(row)));
+        let rows = Vec::from_iter(rows.map(|(row, _)| row));
         let committed = self.logs.get(self.world.committed);
         let shared = |node_id: NodeId| {
             let log = self.logs.get(self.world.hosts[node_id as usize].log);
             log.iter().zip(committed).take_while(|(own, committed)| own == committed).count()
         };
-        let kept = rows.map(|(row, _)| row.electable().map(shared).max().unwrap_or(0)).min().unwrap_or(usize::MAX);
+        let kept = rows.iter().map(|row| row.electable().map(shared).max().unwrap_or(0)).min().unwrap_or(usize::MAX);
+        if kept < committed.len() {
+            self.world.voided_epoch = rows.iter().map(|row| row.epoch).min();
+        }
         self.world.committed = self.logs.change(self.world.committed, |committed| committed.truncate(kept)).0;
     }
 
@@ -531,7 +538,9 @@ impl Model {
     pub(super) fn compare(&mut self, host: usize) {
         let Some((donor, epoch, is_in_sync)) = self.world.hosts[host].comparison.take() else { return };
         let donor = usize::from(donor);
-        let is_fenced = |view: &View| view.epoch == epoch && !matches!(self.world.hosts[donor].term, Term::Lead(_));
+        let is_fenced = |view: &View| {
+            (view.epoch == epoch || !is_in_sync) && !matches!(self.world.hosts[donor].term, Term::Lead(_))
+        };
         let view = (donor < HOSTS && !self.is_cut(host, donor) && !self.is_cut(donor, host)).then(|| self.view(donor));
         let Some(view) = view.flatten().filter(is_fenced) else {
             let standing = self.has(Mutation::DonorNotAwaited).then_some(Standing::Unverified);
@@ -565,11 +574,11 @@ impl Model {
     fn commit(&mut self, host: usize) {
         let stored = self.world.hosts[host].saved.filter(|_| self.has(Mutation::ProposedNotAwaited));
         let counted = stored.map_or(u8::MAX, |saved| mask(&self.saved.get(saved).row.in_sync));
-        let World { hosts, committed, committed_epoch, unclean_epoch, violation, .. } = &mut self.world;
+        let World { hosts, committed, committed_epoch, unclean_epoch, voided_epoch, violation, .. } = &mut self.world;
         let log = self.logs.get(hosts[host].log);
         if let Term::Lead(lead) = &mut hosts[host].term
             && lead.is_serving
-            && Some(lead.epoch) >= *unclean_epoch
+            && Some(lead.epoch) >= *unclean_epoch.max(voided_epoch)
         {
             let awaited = (0..HOSTS).filter(|node| lead.awaited & counted & (1 << node) != 0);
             let lowest = awaited.map(|node| lead.acknowledged[node].map_or(0, |(length, _)| length)).min();

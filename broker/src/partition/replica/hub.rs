@@ -4,7 +4,7 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
@@ -36,6 +36,7 @@ pub(crate) struct ReplicationHub {
     next_session: AtomicU64,
     waiters: AtomicUsize,
     has_failed_log: watch::Sender<bool>,
+    has_lost_starts: AtomicBool,
     /// Notified when a partition's low watermark may have moved.
     pub(super) log_starts: Notify,
 }
@@ -77,6 +78,7 @@ impl ReplicationHub {
             next_session: AtomicU64::new(0),
             waiters: AtomicUsize::new(0),
             has_failed_log: watch::Sender::new(false),
+            has_lost_starts: AtomicBool::new(false),
             log_starts: Notify::new(),
         })
     }
@@ -163,6 +165,15 @@ impl ReplicationHub {
     /// Becomes true when a log is offline, which may be so from the term's start.
     pub(crate) fn failed_log(&self) -> watch::Receiver<bool> {
         self.has_failed_log.subscribe()
+    }
+
+    /// Records that the logs were opened without their stored starts.
+    pub(crate) fn report_lost_starts(&self) {
+        self.has_lost_starts.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_lost_starts(&self) -> bool {
+        self.has_lost_starts.load(Ordering::Relaxed)
     }
 
     pub(crate) fn has_waiters(&self) -> bool {

@@ -32,6 +32,8 @@ pub(super) struct Copier {
     has_catalogue_news: bool,
     /// The logs whose new start must be written to the checkpoint files.
     moved_starts: Vec<LogKey>,
+    /// Whether a log has been shortened, which may move its start too.
+    has_rewound: bool,
     /// These stay closed for the rest of the session, because batches that follow the lost ones may be on their way.
     failed: HashSet<LogKey>,
     retry_at: Option<Instant>,
@@ -41,7 +43,16 @@ impl Copier {
     /// Opens the catalogue.
     pub(super) fn new(shared: Arc<Shared>, reports: Arc<Reports>) -> Self {
         let (topics, moved_starts, failed) = Default::default();
-        let copier = Self { shared, reports, topics, has_catalogue_news: false, moved_starts, failed, retry_at: None };
+        let copier = Self {
+            shared,
+            reports,
+            topics,
+            has_catalogue_news: false,
+            has_rewound: false,
+            moved_starts,
+            failed,
+            retry_at: None,
+        };
         copier.report(CATALOGUE, Report::Open);
         copier
     }
@@ -70,6 +81,7 @@ impl Copier {
     pub(super) fn apply(&mut self, mut updates: Vec<(LogKey, Update)>) {
         let is_truncation =
             |(key, update): &mut (LogKey, Update)| *key != CATALOGUE && matches!(update, Update::Truncate { .. });
+        self.has_rewound |= updates.iter().any(|(_, update)| !matches!(update, Update::Batches { .. }));
         // No update of a log follows its truncation until this member has opened it again.
         let truncations: Vec<_> = updates.extract_if(.., is_truncation).collect();
         let mut one_sync = None;
@@ -187,13 +199,14 @@ impl Copier {
     }
 
     pub(super) fn has_follow_up(&self) -> bool {
-        self.has_catalogue_news || !self.moved_starts.is_empty()
+        self.has_catalogue_news || self.has_rewound || !self.moved_starts.is_empty()
     }
 
     /// Makes new log starts durable, and applies the catalogue's committed changes. Blocks.
     pub(super) fn follow_up(&mut self) {
         let moved = std::mem::take(&mut self.moved_starts);
-        let written = if moved.is_empty() { Ok(()) } else { self.shared.broker.write_checkpoints() };
+        let is_due = std::mem::take(&mut self.has_rewound) || !moved.is_empty();
+        let written = if is_due { self.shared.broker.write_checkpoints() } else { Ok(()) };
         for key in moved {
             match &written {
                 Ok(()) => self.report(key, Report::Synced),

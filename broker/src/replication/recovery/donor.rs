@@ -4,7 +4,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use uuid::Uuid;
 
-use super::{Ends, LogEnd, Read, Request, Step};
+use super::{Ends, Envelope, LogEnd, Read, Request, Step};
 use crate::membership::Standing;
 use crate::partition::{Agreement, FetchPosition, ReplicaLog};
 use crate::replication::messages::CATALOGUE;
@@ -23,17 +23,18 @@ pub(crate) fn respond(
     standing: Standing,
     request: &[u8],
 ) -> Option<Bytes> {
-    match serde_json::from_slice(request).ok()? {
-        Request::Ends { epoch, skip } if epoch == own_epoch => {
+    let (epoch, needs_fence, request): Envelope<Request> = serde_json::from_slice(request).ok()?;
+    match request {
+        _ if epoch < own_epoch || (needs_fence && epoch != own_epoch) => None,
+        Request::Ends { skip } => {
             let nothing = Ends { standing: Standing::InDoubt, logs: Vec::new(), next: None };
             line(&broker.map_or(nothing, |broker| ends(broker, epoch, standing, skip))).map(Bytes::from)
         }
-        Request::Read { epoch, log, position, cleaned_offset } if epoch == own_epoch => {
+        Request::Read { log, position, cleaned_offset } => {
             let (offset, last_epoch, log_start_offset) = position;
             let log = broker?.replica_log(Uuid::from_u128(log.0), log.1)?;
             read(&*log, FetchPosition { offset, last_epoch, log_start_offset }, cleaned_offset)
         }
-        _ => None,
     }
 }
 

@@ -80,8 +80,8 @@ pub(super) fn waiting(view: &View) {
     } else if view.leader.is_none() && !view.waiting_for.is_empty() {
         tracing::warn!(
             nodes = ?Vec::from_iter(&view.waiting_for),
-            "the replica set waits for members that may have acknowledged records which the others lack. Start them. If \
-             they are lost, run `pillion cluster elect`"
+            "the replica set waits for members that may have acknowledged records which the others lack. Start those that \
+             are down, and check the disks of all. Only if they are lost, run `pillion cluster elect`"
         );
     }
 }

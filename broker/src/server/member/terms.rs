@@ -202,6 +202,13 @@ impl Terms {
         drop(comparison);
         match &outcome {
             Ok(_) if has_copied => tracing::info!(donor = node_id, "copied the records that this member lacked"),
+            Err(error) if self.shared.local.lock().failure.is_some() && self.warnings.is_due() => {
+                tracing::error!(
+                    donor = node_id,
+                    error,
+                    "cannot copy the records that this member lacks. Check its disk"
+                );
+            }
             Err(error) if self.warnings.is_due() => tracing::info!(donor = node_id, error, "cannot compare logs yet"),
             _ => {}
         }
@@ -242,7 +249,7 @@ impl Terms {
         let open =
             move || storage.open(config, security, Some(replica)).map(|state| (state.check_tails(known_epoch), state));
         let (is_whole, state) = tokio::task::spawn_blocking(open).await.map_err(|_| StartError::RuntimeEnded)??;
-        self.events.extend((!is_whole).then_some(Event::InDoubt));
+        self.events.extend((!is_whole || hub.has_lost_starts()).then_some(Event::InDoubt));
         Ok(Term::begin(&self.shared, state, (hub, end), epoch, &self.listeners))
     }
 }
