@@ -25,8 +25,8 @@ pub(crate) const LOG_STARTS: &str = "log-start-offset-checkpoint";
 #[cfg(test)]
 pub(crate) const CHECKPOINTS: [&str; 3] = [RECOVERY_POINTS, CLEANED, LOG_STARTS];
 /// In a member's file of log starts, the entry with the checksum of the others. A damaged digit would otherwise delete
-/// records on every member.
-const CHECKSUM: &str = "__pillion_catalogue";
+/// records on every member. No topic has this name.
+const CHECKSUM: &str = "#crc32c";
 /// The largest file that is read: a million partitions.
 const FILE_BYTES_MAX: usize = 256 << 20;
 
@@ -74,9 +74,9 @@ impl Checkpoints {
         })
     }
 
-    /// Whether a log that starts after its [`Opening::log_start_offset`] has lost its first segments.
-    pub(crate) fn lists_all_starts(&self) -> bool {
-        self.lists_all_starts
+    /// Whether a member's log that starts after its [`Opening::log_start_offset`] may have lost its first segments.
+    pub(crate) fn limits_starts(&self) -> bool {
+        self.lists_all_starts || self.has_lost_starts
     }
 
     /// Whether a member's file of log starts is damaged or missing, so that deleted records may have returned.

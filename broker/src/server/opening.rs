@@ -18,7 +18,7 @@ use crate::storage::data_directory::DataDirectoryError;
 use crate::storage::disk::Disk;
 use crate::storage::journal;
 use crate::storage::log::{Log, LogConfig};
-use crate::storage::names::is_internal;
+use crate::storage::names::{HIGH_WATERMARKS, is_internal};
 
 /// A topic to be opened.
 pub(crate) struct KnownTopic {
@@ -98,10 +98,11 @@ fn open_partition(
     // The other members would adopt such a log's start, and delete their copies too.
     let has_all_segments = |log: Log| {
         match (log.log_start_offset(), opening.log_start_offset) {
-        (found, recorded) if found > recorded && shared.replication.is_some() && checkpoints.lists_all_starts() => {
+        (found, recorded) if found > recorded && shared.replication.is_some() && checkpoints.limits_starts() => {
             Err(log.failed(io::Error::other(format!(
-                "the segments from offset {recorded} to {found} are missing. The log is copied again from another member. \
-                 If none has it, stop this member and delete {LOG_STARTS} to continue without them"
+                "it starts at offset {found}, but no deletion after offset {recorded} is recorded, so segments may be lost. \
+                 It is copied again from another member. If none has it, stop this member and delete {LOG_STARTS} and \
+                 {HIGH_WATERMARKS} to continue without them"
             ))))
         }
         _ => Ok(log),

@@ -88,12 +88,12 @@ impl BrokerState {
             };
             let config =
                 TopicConfig::stored(record.configs.iter().map(|entry| (&entry.name, &entry.value)), &defaults)?;
-            self.free_name(leftovers, &name, gone, changes.is_rebuilt)?;
+            self.free_name(leftovers, &name, gone, changes.has_gone_back)?;
             changed.push((name, record, config));
         }
-        let (is_rebuilt, keys) = (changes.is_rebuilt, changes.apply()?);
+        let (has_gone_back, keys) = (changes.has_gone_back, changes.apply()?);
         for topic in &deleted {
-            if is_rebuilt {
+            if has_gone_back {
                 self.take_out_of_service(leftovers, topic);
                 self.keep_segments(topic);
             }
@@ -119,17 +119,17 @@ impl BrokerState {
         leftovers: &mut Leftovers,
         name: &str,
         earlier: Option<Arc<Topic>>,
-        is_rebuilt: bool,
+        has_gone_back: bool,
     ) -> Result<(), TopicChangeError> {
         if let Some(topic) = &earlier {
             self.take_out_of_service(leftovers, topic);
         }
         self.clear_stale_checkpoints(name)?;
-        earlier.iter().filter(|_| is_rebuilt).for_each(|topic| self.keep_segments(topic));
+        earlier.iter().filter(|_| has_gone_back).for_each(|topic| self.keep_segments(topic));
         self.clear_leftovers(leftovers, name)
     }
 
-    /// Moves aside the records of a topic that a new copy of the catalogue lacks. An unclean election may have lost it.
+    /// Moves aside the records of a topic that an unclean election has lost.
     fn keep_segments(&self, topic: &Topic) {
         for index in 0..topic.partitions.len() as i32 {
             discarded::keep_segments(self.partitions.disk(), &self.partition_directory(&topic.name, index));

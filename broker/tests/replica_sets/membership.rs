@@ -4,7 +4,7 @@ use pillion_broker::ReplicaSetCommand;
 use pillion_wire::ErrorCode;
 
 use crate::set::Set;
-use crate::support::{batch, create_topic};
+use crate::support::{batch, create_topic, produce};
 
 #[test]
 fn the_in_sync_set_shrinks_to_its_floor_and_grows_again() {
@@ -153,6 +153,8 @@ fn an_unclean_election_loses_the_records_that_its_leader_lacks() {
     let (leader, follower) = (set.leader(), set.followers()[0]);
     set.stop(follower);
     set.produce("lost");
+    create_topic(&mut set.client(leader), "forgotten", 1, &[]);
+    assert_eq!(produce(&mut set.client(leader), "forgotten", 0, batch(&["with its topic"])).error_code, 0);
     set.stop(leader);
     set.start(follower);
     let loss = set.wait_for("the warning", || set.possible_loss(ReplicaSetCommand::ElectUnclean { node_id: follower }));
@@ -165,4 +167,5 @@ fn an_unclean_election_loses_the_records_that_its_leader_lacks() {
     set.await_equal_replicas();
     assert_eq!(set.values(), ["shared", "new"]);
     assert!(set.status(leader).unclean_epoch.is_some() && set.has_discarded(leader, "lost"));
+    assert!(set.has_discarded(leader, "with its topic"));
 }

@@ -159,11 +159,7 @@ fn a_follower_is_in_sync_again_only_with_the_leaders_log_start() {
 
 #[test]
 fn lost_segments_and_lost_log_starts_do_not_spread_from_a_running_follower() {
-    let damages: [fn(&Set); 2] = [
-        |set| set.disk(3).remove(Path::new("/data/small-0/00000000000000000001.log")).expect("it can be removed"),
-        |set| set.disk(3).flip_bit("/data/log-start-offset-checkpoint", 4, 0).expect("it exists"),
-    ];
-    for damage in damages {
+    for (loses_segment, loses_starts) in [(true, false), (false, true), (true, true)] {
         let set = with_values(3);
         let mut client = set.leader_client();
         create_topic(&mut client, "small", 1, &[("segment.bytes", "14")]);
@@ -171,7 +167,12 @@ fn lost_segments_and_lost_log_starts_do_not_spread_from_a_running_follower() {
         [TOPIC, "small"].into_iter().for_each(|topic| delete_records(&mut client, topic, 1));
         let first = Path::new("/data/small-0/00000000000000000000.log");
         set.wait_for("the deletion", || set.disk(3).length_of(first).is_ok_and(|found| found.is_none()).then_some(()));
-        damage(&set);
+        if loses_segment {
+            set.disk(3).remove(&first.with_file_name("00000000000000000001.log")).expect("it can be removed");
+        }
+        if loses_starts {
+            set.disk(3).flip_bit("/data/log-start-offset-checkpoint", 4, 0).expect("it exists");
+        }
         // The first attempt makes the member open its logs again, and find the damage.
         let leads = || set.execute(ReplicaSetCommand::Switchover { to: Some(3) }).is_ok() || set.serving() == Some(3);
         set.wait_for("the switchover", || (leads() && set.status(3).log_failure.is_none()).then_some(()));
@@ -183,13 +184,12 @@ fn lost_segments_and_lost_log_starts_do_not_spread_from_a_running_follower() {
 
 #[test]
 fn a_recovery_does_not_revive_the_uncommitted_tail_of_an_earlier_leader() {
-    let mut set = with_values(2);
-    set.arbiter.set_down(true);
+    let mut set = Set::formed(2, &[("min.insync.replicas", "2")]);
+    VALUES.iter().for_each(|value| set.produce(value));
     set.stop(2);
     let request = ProduceRequest { acks: 1, ..produce_request(TOPIC, 0, batch(&["uncommitted"])) };
     assert_eq!(produce_with(&mut set.client(1), &request, 12).error_code, 0);
     set.stop(1);
-    set.arbiter.set_down(false);
     set.start(2);
     set.wait_for("the election", || set.execute(ReplicaSetCommand::ElectUnclean { node_id: 2 }).ok());
     set.stop(2);

@@ -58,6 +58,8 @@ struct Progress {
     high_watermark: i64,
     /// Whether a follower has adopted a leader's high watermark in this term.
     has_adopted: bool,
+    /// Whether records that were in effect have been truncated in this term, and the new copy is not in effect yet.
+    has_gone_back: bool,
     synced: i64,
     followers: Followers,
 }
@@ -98,6 +100,7 @@ impl Catalogue {
             applied,
             high_watermark: applied.unwrap_or(0),
             has_adopted: false,
+            has_gone_back: false,
             synced,
             followers: Followers::default(),
         };

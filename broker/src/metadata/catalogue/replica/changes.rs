@@ -16,6 +16,8 @@ pub(crate) struct CommittedChanges<'a> {
     changes: BTreeMap<String, Option<Bytes>>,
     /// The log was copied again, so the changes may go back in time: a topic that goes may return with the same id.
     pub(crate) is_rebuilt: bool,
+    /// The leader lacks committed records, so a topic that goes may not have been deleted.
+    pub(crate) has_gone_back: bool,
     _writing: MutexGuard<'a, ()>,
 }
 
@@ -28,7 +30,7 @@ impl Catalogue {
         let Some(replica) = self.replica.as_deref() else { return Ok(None) };
         let _writing = self.store.writing.lock();
         let progress = replica.progress.lock();
-        let (applied, end) = (progress.applied, progress.high_watermark);
+        let (applied, end, has_gone_back) = (progress.applied, progress.high_watermark, progress.has_gone_back);
         drop(progress);
         if end <= applied.unwrap_or(0) {
             return Ok(None);
@@ -40,7 +42,7 @@ impl Catalogue {
             let copied = self.store.replay(end)?;
             changes.extend(store::differences(&self.store.entries.lock(), &copied));
         }
-        Ok(Some(CommittedChanges { replica, end, changes, is_rebuilt: applied.is_none(), _writing }))
+        Ok(Some(CommittedChanges { replica, end, changes, is_rebuilt: applied.is_none(), has_gone_back, _writing }))
     }
 
     /// Updates [`Catalogue::unapplied`] and [`Catalogue::caught_up`], once the entries have taken effect everywhere.
@@ -81,7 +83,8 @@ impl CommittedChanges<'_> {
         Applied::Prefix(end).save(&replica.store).inspect_err(|_| replica.fail())?;
         let keys = changes.keys().cloned().collect();
         store::apply(&mut replica.store.entries.lock(), changes);
-        replica.progress.lock().applied = Some(end);
+        let mut progress = replica.progress.lock();
+        (progress.applied, progress.has_gone_back) = (Some(end), false);
         Ok(keys)
     }
 }

@@ -148,6 +148,7 @@ impl ReplicaLog for CatalogueReplica {
         if would_lose && !is_unclean {
             return Err(ReplicaError::BelowHighWatermark { offset, high_watermark });
         }
+        self.progress.lock().has_gone_back |= offset < high_watermark;
         self.change(|| match applied {
             Some(applied) if offset >= applied.max(cleaned_offset) => {
                 Ok(self.store.log()?.truncate_to(offset, now_ms())?)
