@@ -153,7 +153,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("pillion", type=Path)
     parser.add_argument("bench", type=Path, help="the load generator, pillion-bench")
-    parser.add_argument("--before", type=Path, help="an earlier pillion, to compare its replica set and its single node")
+    parser.add_argument("--before", type=Path, help="an earlier pillion, to compare a set and a single node")
     parser.add_argument("--only", nargs="+", choices=GROUPS, default=GROUPS)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=int, default=4, help="the duration of a bulk load; the others grow with it")
