@@ -87,15 +87,23 @@ def finish_update(old: str, new: str) -> None:
     set_ready(0)
 
 
+def expect_policy(exists: bool, error: str = "") -> None:
+    found = not error_of("kubectl", "get", "networkpolicy", "pillion")
+    if error or found != exists:
+        raise Failed(error or f"the release has {'a' if found else 'no'} NetworkPolicy")
+
+
 def check(earlier_chart: str) -> None:
     print("All pods start together.")
     run(["helm", "install", "pillion", earlier_chart, "--set=replicas=3,cluster.secret=arbiter,image.tag=a"])
     expect("aaa")
     set_ready(0, 1, 2)
+    had_policy = earlier_chart == CHART or not error_of("kubectl", "get", "networkpolicy", "pillion")
+    expect_policy(had_policy)
 
     print("An update stops at a broken pod, and the next upgrade replaces that pod.")
     expect("aab", upgrade("image.tag=b"))
-    run(["kubectl", "get", "networkpolicy", "pillion"])
+    expect_policy(had_policy)
     expect("aac", upgrade("image.tag=c"))
     finish_update("a", "c")
 
@@ -127,6 +135,12 @@ def check(earlier_chart: str) -> None:
     set_ready(1)
     expect("dff", upgrade("updateStrategy=RollingUpdate"))
     expect("dfg", upgrade("image.tag=g"))
+
+    print("An upgrade neither adds nor removes the NetworkPolicy unless it is asked to.")
+    values = "--set=replicas=3,cluster.secret=arbiter,updateStrategy=OnDelete"
+    for enabled in (False, True):
+        expect_policy(enabled, upgrade(f"updateStrategy=OnDelete,networkPolicy.enabled={enabled}"))
+        expect_policy(enabled, error_of("helm", "upgrade", "pillion", CHART, "--reset-values", values))
 
 
 if __name__ == "__main__":

@@ -55,7 +55,7 @@ admissionPolicy: false
 
 # A replica set's NetworkPolicy. The lists hold NetworkPolicy peers, such as { podSelector: { matchLabels: { app: a } } }.
 networkPolicy:
-  enabled: true
+  enabled: null # true for a new release, or if a list below is set; otherwise an upgrade changes nothing
   operators: [] # may reach the peer port, besides the members
   clients: [] # may reach the other ports, including the metrics; everyone by default
 

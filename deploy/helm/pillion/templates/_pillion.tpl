@@ -9,6 +9,22 @@ app.kubernetes.io/instance: {{ .Release.Name | quote }}
 {{- end }}
 
 {{/*
+"true" or "false". By default a new release has a NetworkPolicy, and an upgrade keeps the choice that the StatefulSet's
+annotation records. Adding a policy could block an operator, or admit clients that the user's own policies refuse.
+*/}}
+{{- define "pillion.hasNetworkPolicy" -}}
+{{- $policy := .Values.networkPolicy | default dict }}
+{{- if kindIs "bool" $policy.enabled }}
+{{- $policy.enabled }}
+{{- else if or $policy.operators $policy.clients }}
+{{- true }}
+{{- else }}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "pillion.name" .) }}
+{{- or (empty $installed) (eq (dig "metadata" "annotations" "pillion/network-policy" "" $installed) "true") }}
+{{- end }}
+{{- end }}
+
+{{/*
 The configuration file. cluster.size stays at 3 whatever the number of replicas: a leader with a lower one would refuse
 the new pod, and the rolling update would wait for that pod before it gave the leader the new value.
 */}}

@@ -1,6 +1,6 @@
 {{- /* `helm upgrade --reuse-values` does not add the defaults of values that are newer than the release. */}}
 {{- $policy := .Values.networkPolicy | default dict }}
-{{- if and .Values.cluster.secret (dig "enabled" true $policy) }}
+{{- if and .Values.cluster.secret (eq (include "pillion.hasNetworkPolicy" .) "true") }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

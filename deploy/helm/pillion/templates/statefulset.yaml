@@ -5,6 +5,8 @@ kind: StatefulSet
 metadata:
   name: {{ $name }}
   labels: {{- include "pillion.labels" . | nindent 4 }}
+  annotations:
+    pillion/network-policy: {{ include "pillion.hasNetworkPolicy" . | quote }}
 spec:
   serviceName: {{ $name }}-pods
   replicas: {{ .Values.replicas }}
