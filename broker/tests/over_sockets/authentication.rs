@@ -1,6 +1,6 @@
 //! Secured listeners: TLS, the SASL mechanisms, and what a connection may do before it has authenticated.
 
-mod certificates;
+pub(crate) mod certificates;
 mod login;
 mod oauth;
 mod scram;

@@ -2,7 +2,7 @@
 
 mod acls;
 mod cases;
-mod grants;
+pub(crate) mod grants;
 mod quotas;
 mod walk;
 

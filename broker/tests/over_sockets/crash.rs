@@ -3,7 +3,7 @@
 //! A kill leaves bytes that no sync has covered: the next start may show them only once it has synced them, or the
 //! power cut behind it takes back what consumers read.
 
-mod machine;
+pub(crate) mod machine;
 
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};

@@ -8,25 +8,25 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore, SupportedProtocolVersion};
 
-pub(super) const VALID: i32 = 2100;
-pub(super) const EXPIRED: i32 = 2001;
+pub(crate) const VALID: i32 = 2100;
+pub(crate) const EXPIRED: i32 = 2001;
 
-pub(super) struct Authority(CertifiedIssuer<'static, KeyPair>);
+pub(crate) struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 impl Authority {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().expect("a key is generated");
         Self(CertifiedIssuer::self_signed(params, key).expect("it signs"))
     }
 
-    pub(super) fn pem(&self) -> String {
+    pub(crate) fn pem(&self) -> String {
         self.0.pem()
     }
 
     /// A certificate for `localhost` that expires at the start of a year, followed by its key.
-    pub(super) fn issue(&self, common_name: &str, expiry_year: i32) -> String {
+    pub(crate) fn issue(&self, common_name: &str, expiry_year: i32) -> String {
         let mut params = CertificateParams::new(["localhost".to_owned()]).expect("the name is valid");
         params.distinguished_name.push(DnType::CommonName, common_name);
         params.not_after = date_time_ymd(expiry_year, 1, 1);
@@ -35,7 +35,7 @@ impl Authority {
     }
 
     /// The configuration of a client that trusts this authority, and presents `identity` if there is one.
-    pub(super) fn client(
+    pub(crate) fn client(
         &self,
         version: &'static SupportedProtocolVersion,
         identity: Option<&str>,
@@ -53,7 +53,7 @@ impl Authority {
 }
 
 /// Writes a file, and returns its path.
-pub(super) fn file(directory: &Path, name: &str, content: &str) -> String {
+pub(crate) fn file(directory: &Path, name: &str, content: &str) -> String {
     std::fs::write(directory.join(name), content).expect("the file is written");
     directory.join(name).display().to_string()
 }

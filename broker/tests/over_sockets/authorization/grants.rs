@@ -11,7 +11,7 @@ use pillion_wire::messages::{
 
 use crate::support::Client;
 
-pub(super) const SETTINGS: [(&str, &str); 8] = [
+pub(crate) const SETTINGS: [(&str, &str); 8] = [
     ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT"),
     ("sasl.enabled.mechanisms", "PLAIN"),
     (
@@ -26,39 +26,39 @@ pub(super) const SETTINGS: [(&str, &str); 8] = [
     ("group.initial.rebalance.delay.ms", "0"),
 ];
 
-pub(super) const READ: i8 = 3;
-pub(super) const WRITE: i8 = 4;
-pub(super) const CREATE: i8 = 5;
-pub(super) const DELETE: i8 = 6;
-pub(super) const ALTER: i8 = 7;
-pub(super) const DESCRIBE: i8 = 8;
-pub(super) const CLUSTER_ACTION: i8 = 9;
-pub(super) const DESCRIBE_CONFIGS: i8 = 10;
-pub(super) const ALTER_CONFIGS: i8 = 11;
-pub(super) const IDEMPOTENT_WRITE: i8 = 12;
+pub(crate) const READ: i8 = 3;
+pub(crate) const WRITE: i8 = 4;
+pub(crate) const CREATE: i8 = 5;
+pub(crate) const DELETE: i8 = 6;
+pub(crate) const ALTER: i8 = 7;
+pub(crate) const DESCRIBE: i8 = 8;
+pub(crate) const CLUSTER_ACTION: i8 = 9;
+pub(crate) const DESCRIBE_CONFIGS: i8 = 10;
+pub(crate) const ALTER_CONFIGS: i8 = 11;
+pub(crate) const IDEMPOTENT_WRITE: i8 = 12;
 
 /// SaslHandshake, ApiVersions and SaslAuthenticate precede authentication.
-pub(super) const EXEMPT: [i16; 3] = [17, 18, 36];
+pub(crate) const EXEMPT: [i16; 3] = [17, 18, 36];
 /// The authorization errors of topics, groups, the cluster and transactional ids, whose resource types are 2 to 5.
-pub(super) const DENIALS: [i64; 4] = [29, 30, 31, 53];
+pub(crate) const DENIALS: [i64; 4] = [29, 30, 31, 53];
 
 /// The values of all fields of a response whose names end with `suffix`.
-pub(super) fn numbers(response: &impl Debug, suffix: &str) -> Vec<i64> {
+pub(crate) fn numbers(response: &impl Debug, suffix: &str) -> Vec<i64> {
     let text = format!("{response:?}");
     let number = |rest: &str| rest.split([',', ' ']).next()?.parse().ok();
     text.split(&format!("{suffix}: ")).skip(1).filter_map(number).collect()
 }
 
-pub(super) fn errors(response: &impl Debug) -> Vec<i64> {
+pub(crate) fn errors(response: &impl Debug) -> Vec<i64> {
     numbers(response, "error_code")
 }
 
-pub(super) fn denial(acl: &AclCreation) -> i64 {
+pub(crate) fn denial(acl: &AclCreation) -> i64 {
     DENIALS[acl.resource_type as usize - 2]
 }
 
 /// Authenticates a new connection.
-pub(super) fn logged_in(mut client: Client, user: &str) -> Client {
+pub(crate) fn logged_in(mut client: Client, user: &str) -> Client {
     assert_eq!(client.call(&SaslHandshakeRequest { mechanism: "PLAIN".to_owned() }, 1).error_code, 0);
     let auth_bytes = format!("\0{user}\0secret").into();
     assert_eq!(client.call(&SaslAuthenticateRequest { auth_bytes }, 2).error_code, 0);
@@ -66,7 +66,7 @@ pub(super) fn logged_in(mut client: Client, user: &str) -> Client {
 }
 
 /// An ACL that allows alice an operation.
-pub(super) fn allow(resource_type: i8, name: &str, operation: i8) -> AclCreation {
+pub(crate) fn allow(resource_type: i8, name: &str, operation: i8) -> AclCreation {
     let (resource_name, principal, host) = (name.to_owned(), "User:alice".to_owned(), "*".to_owned());
     AclCreation {
         resource_type,
@@ -79,23 +79,23 @@ pub(super) fn allow(resource_type: i8, name: &str, operation: i8) -> AclCreation
     }
 }
 
-pub(super) fn topic(operation: i8) -> AclCreation {
+pub(crate) fn topic(operation: i8) -> AclCreation {
     allow(2, "orders", operation)
 }
 
-pub(super) fn group(operation: i8) -> AclCreation {
+pub(crate) fn group(operation: i8) -> AclCreation {
     allow(3, "billing", operation)
 }
 
-pub(super) fn cluster(operation: i8) -> AclCreation {
+pub(crate) fn cluster(operation: i8) -> AclCreation {
     allow(4, "kafka-cluster", operation)
 }
 
-pub(super) fn transaction(operation: i8) -> AclCreation {
+pub(crate) fn transaction(operation: i8) -> AclCreation {
     allow(5, "checkout", operation)
 }
 
-pub(super) fn every_acl() -> DeleteAclsFilter {
+pub(crate) fn every_acl() -> DeleteAclsFilter {
     DeleteAclsFilter {
         resource_type_filter: 1,
         resource_name_filter: None,
@@ -108,19 +108,19 @@ pub(super) fn every_acl() -> DeleteAclsFilter {
 }
 
 /// Replaces all ACLs.
-pub(super) fn set_acls(admin: &mut Client, acls: &[AclCreation]) {
+pub(crate) fn set_acls(admin: &mut Client, acls: &[AclCreation]) {
     assert_eq!(admin.call(&DeleteAclsRequest { filters: vec![every_acl()] }, 3).filter_results[0].error_code, 0);
     let created = admin.call(&CreateAclsRequest { creations: acls.to_vec() }, 3);
     assert!(created.results.iter().all(|result| result.error_code == 0), "{created:?}");
 }
 
 /// Sets a quota, or removes it.
-pub(super) fn quota((entity_type, name): (&str, &str), key: &str, value: Option<f64>) -> AlterClientQuotasRequest {
+pub(crate) fn quota((entity_type, name): (&str, &str), key: &str, value: Option<f64>) -> AlterClientQuotasRequest {
     let entity = vec![EntityData { entity_type: entity_type.to_owned(), entity_name: Some(name.to_owned()) }];
     let ops = vec![OpData { key: key.to_owned(), value: value.unwrap_or_default(), remove: value.is_none() }];
     AlterClientQuotasRequest { entries: vec![EntryData { entity, ops }], validate_only: false }
 }
 
-pub(super) fn set_quota(admin: &mut Client, entity: (&str, &str), key: &str, value: Option<f64>) {
+pub(crate) fn set_quota(admin: &mut Client, entity: (&str, &str), key: &str, value: Option<f64>) {
     assert_eq!(admin.call(&quota(entity, key, value), 1).entries[0].error_code, 0);
 }

@@ -11,34 +11,34 @@ use crate::support::{TestBroker, config};
 
 /// A disk and the power it is under.
 #[derive(Clone)]
-pub(super) struct Machine {
-    pub(super) disk: SimulatedDisk,
+pub(crate) struct Machine {
+    pub(crate) disk: SimulatedDisk,
     powered: Arc<AtomicBool>,
 }
 
 impl Machine {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { disk: SimulatedDisk::new(), powered: Arc::new(AtomicBool::new(true)) }
     }
 
-    pub(super) fn start(&self) -> TestBroker {
+    pub(crate) fn start(&self) -> TestBroker {
         let disk = Arc::new(self.clone());
         TestBroker::try_start(disk, config(Path::new("/data"), &[])).expect("the broker starts")
     }
 
     /// Cuts the power.
-    pub(super) fn crash(&self, seed: u64) {
+    pub(crate) fn crash(&self, seed: u64) {
         self.powered.store(false, Ordering::SeqCst);
         self.disk.crash(seed);
     }
 
     /// Kills the broker alone: what it wrote stays visible, whether or not it was synced.
-    pub(super) fn kill(&self) {
+    pub(crate) fn kill(&self) {
         self.powered.store(false, Ordering::SeqCst);
     }
 
     /// The same disk under power again.
-    pub(super) fn rebooted(self) -> Self {
+    pub(crate) fn rebooted(self) -> Self {
         Self { disk: self.disk, powered: Arc::new(AtomicBool::new(true)) }
     }
 

@@ -1,8 +1,0 @@
-//! Share partitions over sockets: delivery, durability, dead letters and administration.
-
-mod administration;
-mod authorization;
-mod consumer;
-mod dead_letters;
-mod delivery;
-mod durability;

@@ -1,0 +1,66 @@
+//! Copies of the database, weaker security settings, and the change to TLS between members.
+
+use std::sync::Arc;
+
+use pillion_broker::{MemberRole, ReplicaSetCommand};
+
+use crate::authentication::certificates::{Authority, VALID, file};
+use crate::replica_sets::set::{Process, Set};
+
+const SWITCHOVER: ReplicaSetCommand = ReplicaSetCommand::Switchover { to: None };
+
+#[test]
+fn a_copy_of_the_database_admits_no_node_and_runs_no_command() {
+    let mut set = Set::formed(3, &[("cluster.session.timeout.ms", "3000")]);
+    set.produce("private");
+    set.stop(3);
+    set.await_in_sync(&[1, 2]);
+    let (copy, leader) = (Arc::new(set.arbiter.copy()), set.leader());
+    let mut config = set.config(4);
+    config.node_id = 3;
+    let staging = Process::start(Arc::new(set.machine(4).clone()), config, &copy).expect("the node starts");
+    set.wait_for("contact with the leader", || staging.replica_set().status().leader);
+
+    let refusal = set.execute_on(&copy, SWITCHOVER).expect_err("the proof is in the copy");
+    assert!(refusal.to_string().contains("may be a copy"), "{refusal}");
+    assert_eq!((set.leader(), staging.replica_set().status().role), (leader, MemberRole::Joining));
+    set.start(3);
+    set.await_in_sync(&[1, 2, 3]);
+    assert!(set.snapshot(4).keys().all(|path| !path.to_string_lossy().contains("orders")));
+}
+
+#[test]
+fn a_member_without_the_leaders_authorizer_is_reported_and_does_not_take_over() {
+    let authorizer = ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
+    let mut set = Set::formed(3, &[authorizer, ("super.users", "User:ANONYMOUS")]);
+    set.stop(2);
+    set.configure(authorizer.0, "");
+    set.start(2);
+    set.await_in_sync(&[1, 2, 3]);
+    assert!(set.status(1).members[1].missing_security_settings.contains(&authorizer.0.to_owned()));
+    let refusal = set.execute(ReplicaSetCommand::Switchover { to: Some(2) }).expect_err("it is weaker");
+    assert!(refusal.to_string().contains(authorizer.0), "{refusal}");
+    set.stop(1);
+    assert_eq!(set.leader(), 3);
+}
+
+#[test]
+fn tls_is_turned_on_member_by_member_and_is_then_required() {
+    let (directory, authority) = (tempfile::tempdir().expect("a directory can be made"), Authority::new());
+    let mut set = Set::formed(3, &[("cluster.listener", "127.0.0.1:0"), ("cluster.advertised.listener", "localhost")]);
+    set.configure("cluster.security.protocol", "SSL");
+    set.configure("ssl.truststore.location", &file(directory.path(), "ca.pem", &authority.pem()));
+    let key_store = file(directory.path(), "member.pem", &authority.issue("member", VALID));
+    set.configure("listener.name.cluster.ssl.keystore.location", &key_store);
+    for node in [3, 1, 2] {
+        set.stop(node);
+        set.start(node);
+        set.await_in_sync(&[1, 2, 3]);
+        set.produce(&format!("after {node}"));
+    }
+    set.execute(SWITCHOVER).expect("a follower is in sync");
+    assert_eq!(set.values(), ["after 3", "after 1", "after 2"]);
+    set.configure("cluster.security.protocol", "PLAINTEXT");
+    let refusal = || set.execute(ReplicaSetCommand::Add { node_id: 1 }).err().map(|error| error.to_string());
+    set.wait_for("the refusal of plaintext", || refusal().filter(|error| error.contains("only one side uses TLS")));
+}

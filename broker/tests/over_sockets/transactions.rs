@@ -1,0 +1,14 @@
+//! Transactions as clients meet them: requests in bytes over sockets, to a broker on a real or a simulated disk.
+
+mod bad_requests;
+mod classic;
+mod early_appends;
+mod epoch_bump;
+mod journal;
+mod listing;
+mod looking;
+mod machine;
+mod power_cuts;
+pub(crate) mod producer;
+mod regressions;
+mod versions;
