@@ -1,13 +1,12 @@
-//! Creates data directories. initdb runs once per process and version; every cluster is a copy of its result.
+//! Creates data directories. initdb runs once per build directory and version; every cluster is a copy of its result.
 //!
 //! Each copy gets its own system identifier, because the connector tells clusters apart by it.
 
-use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File};
-use std::io::Write;
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::io::{BufRead, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::{Context, Result};
 
@@ -16,34 +15,28 @@ use crate::programs::{as_user, give_to, readable_directory, run};
 /// Where the header of a WAL segment's first page has the system identifier (`XLogLongPageHeaderData`).
 const WAL_IDENTIFIER_OFFSET: usize = 24;
 
-/// A data directory in memory, so that nothing is left on disk when the process ends. A directory has no content.
-type Template = Vec<(PathBuf, Option<Content>)>;
-
-struct Content {
-    /// The file without its trailing zeroes, which are most of a WAL segment.
-    start: Vec<u8>,
-    length: u64,
-}
-
 /// Creates a new cluster in `data`, which must not exist.
 pub(crate) fn create_cluster(binaries: &Path, user: Option<&str>, data: &Path) -> Result<()> {
     let template = template(binaries, user)?;
     // As in initdb's own identifiers, the upper half is the time; the lower half tells the copies apart.
     let serial: [u8; 4] = rand::random();
-    for (name, content) in template.iter() {
-        let Some(Content { start, length }) = content else {
-            DirBuilder::new().mode(0o700).create(data.join(name))?;
-            continue;
-        };
-        let mut bytes = start.clone();
-        if name == Path::new("global/pg_control") {
-            set_control_identifier(&mut bytes, serial)?;
-        } else if name.parent() == Some(Path::new("pg_wal")) {
-            bytes[WAL_IDENTIFIER_OFFSET..][..4].copy_from_slice(&serial);
+    let (mut rest, mut header) = (&template[..], String::new());
+    while rest.read_line(&mut header)? > 0 {
+        match header.trim_end_matches('\n').split(' ').collect::<Vec<_>>()[..] {
+            [name, stored, length] => {
+                let mut bytes = rest.split_off(..stored.parse()?).context("the template is truncated")?.to_vec();
+                if name == "global/pg_control" {
+                    set_control_identifier(&mut bytes, serial)?;
+                } else if name.starts_with("pg_wal/") {
+                    bytes[WAL_IDENTIFIER_OFFSET..][..4].copy_from_slice(&serial);
+                }
+                let mut file = File::create(data.join(name))?;
+                file.write_all(&bytes)?;
+                file.set_len(length.parse()?)?;
+            }
+            _ => DirBuilder::new().mode(0o700).create(data.join(header.trim_end()))?,
         }
-        let mut file = File::create(data.join(name))?;
-        file.write_all(&bytes)?;
-        file.set_len(*length)?;
+        header.clear();
     }
     give_to(user, data)
 }
@@ -60,11 +53,13 @@ fn set_control_identifier(control: &mut Vec<u8>, serial: [u8; 4]) -> Result<()> 
     Ok(())
 }
 
-fn template(binaries: &Path, user: Option<&str>) -> Result<Arc<Template>> {
-    static TEMPLATES: Mutex<BTreeMap<PathBuf, Arc<Template>>> = Mutex::new(BTreeMap::new());
-    let mut templates = TEMPLATES.lock().unwrap_or_else(PoisonError::into_inner);
-    if let Some(template) = templates.get(binaries) {
-        return Ok(Arc::clone(template));
+/// The packed result of initdb. It is stored beside the test programs, because each test may be a process of its own.
+fn template(binaries: &Path, user: Option<&str>) -> Result<Vec<u8>> {
+    let mut key = DefaultHasher::new();
+    (include_str!("template.rs"), binaries, binaries.join("postgres").metadata()?.modified()?).hash(&mut key);
+    let path = std::env::current_exe()?.with_file_name(format!("postgres-template-{:016x}", key.finish()));
+    if let Ok(template) = fs::read(&path) {
+        return Ok(template);
     }
     let folder = readable_directory("pillion-test-initdb-")?;
     give_to(user, folder.path())?;
@@ -73,19 +68,31 @@ fn template(binaries: &Path, user: Option<&str>) -> Result<Arc<Template>> {
     initdb.args(["--no-sync", "--auth=trust", "--username=postgres", "--encoding=UTF8", "--locale=C", "--pgdata"]);
     run(initdb.arg(&data))?;
     let mut template = Vec::new();
-    read_into(&mut template, &data, PathBuf::new())?;
-    Ok(Arc::clone(templates.entry(binaries.to_owned()).or_insert(Arc::new(template))))
+    pack(&mut template, &data, PathBuf::new())?;
+    // Other tests may be doing the same. A directory that cannot be written only costs another initdb.
+    let _ = store(&template, &path);
+    Ok(template)
 }
 
-fn read_into(template: &mut Template, data: &Path, name: PathBuf) -> Result<()> {
+fn store(template: &[u8], path: &Path) -> Result<()> {
+    let mut file = tempfile::NamedTempFile::new_in(path.parent().context("the template has a directory")?)?;
+    file.write_all(template)?;
+    file.as_file().sync_all()?;
+    file.persist(path)?;
+    Ok(())
+}
+
+/// Appends a line `NAME` for a directory. A file is a line `NAME STORED LENGTH`, and then its bytes without the trailing
+/// zeroes, which are most of a WAL segment.
+fn pack(template: &mut Vec<u8>, data: &Path, name: PathBuf) -> Result<()> {
     let path = data.join(&name);
     if path.is_dir() {
-        template.push((name.clone(), None));
-        return fs::read_dir(path)?.try_for_each(|entry| read_into(template, data, name.join(entry?.file_name())));
+        writeln!(template, "{}", name.display())?;
+        return fs::read_dir(path)?.try_for_each(|entry| pack(template, data, name.join(entry?.file_name())));
     }
-    let mut start = fs::read(path)?;
-    let length = start.len() as u64;
-    start.truncate(start.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1));
-    template.push((name, Some(Content { start, length })));
+    let bytes = fs::read(path)?;
+    let stored = bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+    writeln!(template, "{} {stored} {}", name.display(), bytes.len())?;
+    template.extend_from_slice(&bytes[..stored]);
     Ok(())
 }
