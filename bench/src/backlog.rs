@@ -27,8 +27,8 @@ use crate::connection::Connection;
 use crate::figures::number;
 use crate::load::Target;
 use crate::process::{Meter, Used};
-use crate::server::{Durability, Program};
-use crate::suite::table::aligned;
+use crate::runner::table::aligned;
+use crate::server::{Durability, Program, pillion_binary};
 
 /// The topic that is filled.
 const TOPIC: &str = "backlog";
@@ -95,7 +95,7 @@ impl Backlog {
 
     /// Runs it against a broker of our own, in a control group where that can be.
     fn run_own(&self) -> Result<[Phase; 2]> {
-        let program = Program::pillion(self.pillion.as_deref())?;
+        let program = Program::Pillion(pillion_binary(self.pillion.as_deref())?);
         let folder = OwnFolder::data(&self.directory, "backlog")?;
         self.check_space(folder.path())?;
         let memory = number(self.memory as f64 / 1e6);
@@ -123,7 +123,7 @@ impl Backlog {
             Err(_) => "NO MEMORY LIMIT APPLIED".to_owned(),
         };
         server.stop()?;
-        let kind = if self.written { "written" } else { "synced" };
+        let kind = durability.name();
         let broker = format!("pillion, {kind}, {limit}, {resident} MB of it resident");
         println!("{}\n{}", table(&phases), self.conditions(&broker));
         Ok(phases)
@@ -210,7 +210,7 @@ fn table(phases: &[Phase; 2]) -> String {
             number(phase.felt.stalls as f64),
         ]
     });
-    aligned(&head.map(str::to_owned), &lines)
+    aligned(&head, &lines)
 }
 
 /// Bytes from text as `18G`, `512M`, `64K` (powers of two) or plain bytes.

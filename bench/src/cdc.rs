@@ -5,25 +5,21 @@
 //! connector and broker, our connector in front of Apache Kafka, Debezium in front of Apache Kafka. Figures are medians
 //! over the rounds; every measurement is also a JSON line in a file.
 
-mod backlog;
+pub(crate) mod backlog;
 pub(crate) mod capture;
 mod consumer;
-mod database;
-mod drain;
+pub(crate) mod database;
+pub(crate) mod drain;
 mod kcat;
 mod kill;
 mod latency;
 mod life;
 pub(crate) mod pipeline;
-mod relay;
+pub(crate) mod relay;
 mod scale;
-mod table;
-pub(crate) mod traced;
 mod writers;
 
-use std::fs;
-use std::path::{Path, PathBuf};
-use std::time::Instant;
+use std::path::PathBuf;
 
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
@@ -32,10 +28,52 @@ use self::backlog::Shape;
 use self::database::Database;
 use self::relay::Ways;
 use self::scale::Scale;
-use crate::figures::number;
-use crate::server::{Kafka, Program};
-use crate::suite::StealClock;
-use crate::suite::results::{Results, Side};
+use crate::runner::results::Side;
+use crate::runner::table::{self, Column, Figure, Row, Table};
+use crate::runner::{Paths, Selection, Step, Turn};
+use crate::server::kafka_if_configured;
+
+const DRAIN_FIGURES: [Figure<'_>; 6] = [
+    ("{}", "rows_per_s", "rows/s"),
+    ("… then until the slot is confirmed", "confirmed_after_s", "s"),
+    ("… connector and broker", "cpu_us_each", "CPU µs a row"),
+    ("… walsender", "walsender_cpu_us_each", "CPU µs a row"),
+    ("… connector's peak", "connector_peak_mb", "MB"),
+    ("… broker's peak", "broker_peak_mb", "MB"),
+];
+const LATENCY_FIGURES: [Figure<'_>; 4] = [
+    ("{}", "commit_to_consumer_p50_us", "µs p50"),
+    ("… a lone transaction of that broker", latency::OWN_TRANSACTION, "µs p50"),
+    ("…", "commit_to_consumer_p99_us", "µs p99"),
+    ("… connector and broker", "cpu_us_each", "CPU µs a row"),
+];
+const LIFE_FIGURES: [Figure<'_>; 7] = [
+    ("start to streaming", "start_to_streaming_ms", "ms"),
+    ("start to a row that waits", "start_to_first_row_ms", "ms"),
+    ("connector idle", "connector_idle_mb", "MB"),
+    ("broker idle", "broker_idle_mb", "MB"),
+    ("Postgres accepts again to streaming", "restart_to_streaming_ms", "ms"),
+    ("… to a new row at the consumer", "restart_to_row_ms", "ms"),
+    ("kill -9 to the standby's first row", "standby_to_row_ms", "ms"),
+];
+const KILL_FIGURES: [Figure<'_>; 3] = [
+    ("{}: lost", "lost", "rows"),
+    ("{}: repeated", "repeated", "rows"),
+    ("{}: order stepped back", "steps_back", "rows"),
+];
+
+const WALSENDER: Column = Column::new("walsender", Side::Walsender);
+const KAFKA: Column = Column::new("pillion → Kafka", Side::Kafka);
+const DEBEZIUM: Column = Column::new("Debezium → Kafka", Side::Debezium);
+const TABLE: Table = Table {
+    medians: &[WALSENDER, Column::PILLION, KAFKA, DEBEZIUM],
+    ratios: &[("pillion / walsender", Column::PILLION, WALSENDER)],
+};
+const FOOTNOTES: &str = "\
+Rows have 500 bytes of payload. Everything runs on this machine: Postgres, connector, broker and consumer, which reads
+committed records of a topic of one partition. Each broker has its default settings: pillion syncs before it acknowledges, Kafka
+does not. Walsender: pg_recvlogical to /dev/null. Rates count from when the walsender streams until the consumer has all
+rows, CPU is connector and broker, user and system. Latency counts from the commit's acknowledgement.";
 
 /// The settings of someone who runs Debezium for low latency and high throughput.
 const TUNED_DEBEZIUM: [&str; 5] = [
@@ -47,9 +85,10 @@ const TUNED_DEBEZIUM: [&str; 5] = [
 ];
 
 /// What the connector is to promise.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Delivery {
     /// Publish each row exactly once, using transactions.
+    #[default]
     ExactlyOnce,
     /// Publish each row at least once.
     AtLeastOnce,
@@ -73,140 +112,79 @@ when it is called as
   DEBEZIUM run --pg URL --bootstrap HOST:PORT --slot SLOT --offsets FILE [--set KEY=VALUE]...
 PILLION_POSTGRES_BINARIES is the directory of the PostgreSQL binaries to use instead of the newest installed version.")]
 pub(crate) struct CdcSuite {
-    /// Run one round with small backlogs
-    #[arg(long)]
-    quick: bool,
-    /// Number of rounds [default: 3, or 1 with --quick]
-    #[arg(long)]
-    rounds: Option<usize>,
-    /// Run only the loads whose name contains this text
-    #[arg(long, default_value = "")]
-    only: String,
+    #[command(flatten)]
+    selection: Selection,
     /// Delivery guarantee of pillion's connector
     #[arg(long, value_enum, default_value = "exactly-once")]
     delivery: Delivery,
     /// Run Debezium with poll.interval.ms=5, larger batches and linger.ms=0 instead of its defaults
     #[arg(long)]
     tuned_debezium: bool,
-    /// Path of the pillion binary [default: next to this program]
-    #[arg(long)]
-    pillion: Option<PathBuf>,
-    /// Directory for broker data and the JSON results; the database uses the temporary directory
-    #[arg(long, default_value = "target/bench")]
-    directory: PathBuf,
+    #[command(flatten)]
+    paths: Paths,
 }
 
 impl CdcSuite {
     /// Runs everything and prints the table.
     pub(crate) fn run(&self) -> Result<()> {
-        let begun = Instant::now();
-        let steal = StealClock::start();
-        let scale = if self.quick { Scale::quick() } else { Scale::full() };
-        let rounds = self.rounds.unwrap_or(if self.quick { 1 } else { 3 });
+        let scale = if self.selection.quick { Scale::quick() } else { Scale::full() };
+        let rounds = self.selection.rounds(3);
         ensure!(rounds > 0, "at least one round is required");
-        fs::create_dir_all(&self.directory)?;
-        let mut ways = ways(&self.directory, self.pillion.as_deref(), self.delivery)?;
-        if self.tuned_debezium {
-            ways.debezium_settings = &TUNED_DEBEZIUM;
-        }
-        let mut results = Results::to_file(&self.directory.join("bench-cdc.jsonl"))?;
+        let debezium_settings: &[&str] = if self.tuned_debezium { &TUNED_DEBEZIUM } else { &[] };
+        let ways = Ways { delivery: self.delivery, debezium_settings, ..ways(&self.paths)? };
+        let mut runner = self.paths.runner("bench-cdc.jsonl", rounds)?;
         let mut database = Database::start()?;
 
-        for shape in Shape::ALL.into_iter().filter(|shape| self.wants(shape.name())) {
-            self.drains(&mut database, &ways, shape, (rounds, &scale), &mut results)?;
+        let sides = [vec![Side::Walsender], ways.connectors()].concat();
+        for shape in Shape::ALL.into_iter().filter(|shape| self.selection.wants(shape.name())) {
+            eprintln!("{}: writing the backlog", shape.name());
+            let backlog = backlog::write(&database, shape, scale.backlog_rows)?;
+            runner.run_load(shape.name(), &sides, |side| match side {
+                Side::Walsender => drain::to_nowhere(&database, &backlog),
+                side => drain::to_consumer(&database, &ways, side, &backlog),
+            })?;
+            backlog.remove(&database)?;
         }
-        for round in 1..=rounds {
-            for side in in_turn(round, ways.connectors()) {
-                self.paced(round, side, &mut database, &ways, &scale, &mut results)?;
-            }
+        if [latency::NAME, life::NAME, kill::NAME].into_iter().any(|load| self.selection.wants(load)) {
+            let step = Step::new("steady loads, restarts and kills", &ways.connectors(), ());
+            runner.run(&[step], |(), turn| self.paced(&mut database, &ways, &scale, turn))?;
         }
-        let delivery = self.delivery.name();
-        println!("{}, pillion's connector: delivery={delivery}", database.version()?);
-        if let Some(percent) = steal.percent() {
-            println!("CPU steal time was {} % during the run", number(percent));
-        }
-        println!("\n{}\n{}", table::render(&results), table::FOOTNOTES);
-        let (seconds, lines) = (begun.elapsed().as_secs(), results.path().display());
-        println!("Rounds: {rounds}, medians are shown. It took {seconds} s. Every measurement: {lines}");
+        println!("{}, pillion's connector: delivery={}", database.version()?, self.delivery.name());
+        runner.report(&TABLE.render(&rows(), &runner.results), FOOTNOTES);
         Ok(())
     }
 
-    fn wants(&self, load: &str) -> bool {
-        load.contains(&self.only)
-    }
-
-    /// One backlog, drained by every side in every round.
-    fn drains(
-        &self,
-        database: &mut Database,
-        ways: &Ways,
-        shape: Shape,
-        (rounds, scale): (usize, &Scale),
-        results: &mut Results,
-    ) -> Result<()> {
-        eprintln!("{}: writing the backlog", shape.name());
-        let backlog = backlog::write(database, shape, scale.backlog_rows)?;
-        for round in 1..=rounds {
-            let sides = [Side::Walsender].into_iter().chain(ways.connectors()).collect();
-            for side in in_turn(round, sides) {
-                eprintln!("round {round}: {}, {}", side.name(), shape.name());
-                let figures = match side {
-                    Side::Walsender => drain::to_nowhere(database, &backlog)?,
-                    side => drain::to_consumer(database, ways, side, &backlog)?,
-                };
-                results.add(round, side, shape.name(), figures)?;
-            }
-        }
-        backlog.remove(database)
-    }
-
-    /// What one side does with a steady load, at its start, when Postgres goes and when it is killed.
-    fn paced(
-        &self,
-        round: usize,
-        side: Side,
-        database: &mut Database,
-        ways: &Ways,
-        scale: &Scale,
-        results: &mut Results,
-    ) -> Result<()> {
-        if self.wants(latency::NAME) {
+    /// Measures one side under a steady load, at its start, when PostgreSQL restarts and when it is killed.
+    fn paced(&self, database: &mut Database, ways: &Ways, scale: &Scale, turn: &mut Turn<'_>) -> Result<()> {
+        if self.selection.wants(latency::NAME) {
             for rate in latency::RATES {
-                eprintln!("round {round}: {}, {rate} rows/s", side.name());
-                let figures = latency::measure(database, ways, side, rate, scale)?;
-                results.add(round, side, &latency::name(rate), figures)?;
+                turn.record(&latency::name(rate), latency::measure(database, ways, turn.side, rate, scale)?)?;
             }
         }
-        if self.wants(life::NAME) {
-            eprintln!("round {round}: {}, start, idle time and a restart of Postgres", side.name());
-            results.add(round, side, life::NAME, life::look(database, ways, side)?)?;
+        if self.selection.wants(life::NAME) {
+            turn.record(life::NAME, life::look(database, ways, turn.side)?)?;
         }
-        if self.wants(kill::NAME) {
-            eprintln!("round {round}: {}, killed under load", side.name());
-            results.add(round, side, kill::NAME, kill::count(database, ways, side, scale)?)?;
+        if self.selection.wants(kill::NAME) {
+            turn.record(kill::NAME, kill::count(database, ways, turn.side, scale)?)?;
         }
         Ok(())
     }
 }
 
+fn rows() -> Vec<Row> {
+    let drains = Shape::ALL.map(|shape| table::rows(shape.name(), &DRAIN_FIGURES));
+    let latencies = latency::RATES.map(|rate| table::rows(&latency::name(rate), &LATENCY_FIGURES));
+    let (life, kill) = (table::rows(life::NAME, &LIFE_FIGURES), table::rows(kill::NAME, &KILL_FIGURES));
+    [drains.concat(), latencies.concat(), life, kill].concat()
+}
+
 /// Pillion, and the peers that the environment names.
-fn ways(directory: &Path, pillion: Option<&Path>, delivery: Delivery) -> Result<Ways> {
-    let kafka = Kafka::from_environment()?.map(Program::Kafka);
-    if kafka.is_none() {
-        eprintln!("Apache Kafka is not measured: run make with PEERS=1, or set KAFKA_HOME.");
-    }
-    Ways::new(directory.to_owned(), Program::pillion(pillion)?, kafka, debezium_from_environment(), delivery)
+fn ways(paths: &Paths) -> Result<Ways> {
+    let (kafka, debezium) = (kafka_if_configured()?, debezium_from_environment());
+    Ok(Ways { directory: paths.directory.clone(), pillion: paths.pillion()?, kafka, debezium, ..Ways::default() })
 }
 
 /// The program that `DEBEZIUM` names.
 pub(crate) fn debezium_from_environment() -> Option<PathBuf> {
     std::env::var_os("DEBEZIUM").filter(|program| !program.is_empty()).map(PathBuf::from)
-}
-
-/// The sides in an order that changes from round to round.
-pub(crate) fn in_turn<T>(round: usize, mut sides: Vec<T>) -> Vec<T> {
-    if round.is_multiple_of(2) {
-        sides.reverse();
-    }
-    sides
 }

@@ -4,25 +4,76 @@
 //! Sides alternate and change places from round to round. A peer's JVMs are started once and warmed up under load. They
 //! are paused while another side is measured, and dirty pages are written out before each load.
 
-mod broker;
 mod table;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Instant;
+use std::thread;
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::{Args, ValueEnum};
 
-use self::table::{Load, Subject, Table};
 use crate::cdc::pipeline::{Pipeline, Steady};
-use crate::cdc::{Delivery, debezium_from_environment, in_turn};
+use crate::cdc::relay::Ways;
+use crate::cdc::{Delivery, debezium_from_environment};
 use crate::children::{OwnFolder, Paused};
-use crate::figures::{Figures, number};
+use crate::connection::Connection;
+use crate::figures::Figures;
 use crate::limits::settle;
-use crate::server::{Durability, KAFKA_PAUSE_SETTING, Kafka, Program};
-use crate::suite::StealClock;
+use crate::load::Load;
+use crate::memory::with_peaks;
+use crate::runner::results::{Results, Side};
+use crate::runner::{Runner, Step};
+use crate::server::{Durability, KAFKA_PAUSE_SETTING, Kafka, Program, Server, pillion_binary};
 
+const STEADY: ConnectorLoad = ConnectorLoad {
+    name: "commit to consumer, 1,000 rows/s",
+    groups: &[Group::Latency, Group::Defaults],
+    steady: Some(Steady { rate: 1_000, partitions: 1 }),
+    delivery: Delivery::ExactlyOnce,
+    peers: &[Side::TunedDebezium, Side::Debezium],
+};
+const AT_LEAST_ONCE: ConnectorLoad = ConnectorLoad {
+    name: "commit to consumer, 1,000 rows/s, at least once",
+    groups: &[Group::Latency],
+    delivery: Delivery::AtLeastOnce,
+    peers: &[],
+    ..STEADY
+};
+const SPREAD: ConnectorLoad = ConnectorLoad {
+    name: "commit to consumer, 1,000 rows/s, 24 partitions",
+    steady: Some(Steady { rate: 1_000, partitions: 24 }),
+    delivery: Delivery::ExactlyOnce,
+    ..AT_LEAST_ONCE
+};
+const SLOW: ConnectorLoad = ConnectorLoad {
+    name: "commit to consumer, 100 rows/s",
+    groups: &[Group::Rates],
+    steady: Some(Steady { rate: 100, partitions: 1 }),
+    delivery: Delivery::ExactlyOnce,
+    peers: &[Side::TunedDebezium],
+};
+const FAST: ConnectorLoad = ConnectorLoad {
+    name: "commit to consumer, 10,000 rows/s",
+    steady: Some(Steady { rate: 10_000, partitions: 1 }),
+    ..SLOW
+};
+const DRAIN: ConnectorLoad =
+    ConnectorLoad { name: "backlog of one-row transactions", groups: &[Group::Drain], steady: None, ..SLOW };
+
+const BULK_SYNCED: &str = "bulk produce, synced";
+const SINGLE: &str = "single records on 8 connections, synced";
+const ROUNDTRIP: &str = "producer to consumer, synced";
+const BULK_UNSYNCED: &str = "bulk produce, unsynced";
+const FETCH: &str = "fetch, unsynced";
+const SAGA: &str = "saga";
+
+/// A bulk load ends early if it has written this many records for each second of `--seconds`.
+const BULK_RECORDS_PER_SECOND: u64 = 250_000;
+const ROUNDTRIPS_PER_SECOND: u64 = 625;
+/// Brokers remove a deleted topic's files in the background, which must not disturb the next load.
+const DELETE_TIME: Duration = Duration::from_secs(1);
 /// The size of a backlog, for each second of `--seconds`.
 const BACKLOG_ROWS_PER_SECOND: u64 = 40_000;
 /// The orders of the saga, for each second of `--seconds`.
@@ -39,6 +90,19 @@ unless noted, and its broker syncs every write. Debezium delivers at least once 
 Pillion's connector is a separate process with commit.interval.ms=0, as in pillion run, unless --set names that key.
 Broker: records have 1 KiB, on one partition. Bulk produce sends batches of 100, and fetch reads 1 MiB from the page cache.
 Memory is the peak during the load. Private memory excludes mapped files. The JVM of Debezium has no heap limit.";
+
+/// A load of the connectors.
+struct ConnectorLoad {
+    name: &'static str,
+    /// The groups that select it.
+    groups: &'static [Group],
+    /// `None` drains a backlog.
+    steady: Option<Steady>,
+    /// Pillion's guarantee.
+    delivery: Delivery,
+    /// The peers that run it too, if they are started.
+    peers: &'static [Side],
+}
 
 /// A group of rows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -94,52 +158,63 @@ pub(crate) struct Comparison {
 impl Comparison {
     /// Runs every selected group and prints the table, which is partial if a load fails.
     pub(crate) fn run(&self) -> Result<()> {
-        let (begun, steal) = (Instant::now(), StealClock::start());
-        let mut binaries = self.pillion.iter().map(|path| Program::pillion(Some(path))).collect::<Result<Vec<_>>>()?;
+        let mut binaries = self.pillion.iter().map(|path| pillion_binary(Some(path))).collect::<Result<Vec<_>>>()?;
         if binaries.is_empty() {
-            binaries.push(Program::pillion(None)?);
+            binaries.push(pillion_binary(None)?);
         }
         let kafka = if self.without_peers { None } else { Kafka::from_environment()?.map(Program::Kafka) };
         ensure!(self.without_peers || kafka.is_some(), "Apache Kafka is not configured. {PEERS_HINT}");
         ensure!(self.saga_load.is_some() || !self.only.contains(&Group::Saga), "the saga group needs --saga-load");
         let folder = OwnFolder::data(&self.directory, "compare")?;
-        let mut run = Run { options: self, directory: folder.path(), binaries, kafka, table: Table::default() };
+        let runner = Runner::new(self.rounds.into(), Results::default());
+        let mut run = Run { options: self, directory: folder.path(), binaries, kafka, runner };
 
         let outcome = run.all();
-        println!("{}\n{FOOTNOTES}", run.table.render(run.binaries.len()));
+        let mut footnotes = FOOTNOTES.to_owned();
         for (index, path) in self.pillion.iter().enumerate() {
-            println!("Binary #{}: {}", index + 1, path.display());
+            footnotes += &format!("\nBinary #{}: {}", index + 1, path.display());
         }
-        let stolen = steal.percent().map_or_else(|| "unknown".to_owned(), |percent| format!("{} %", number(percent)));
-        println!("Rounds: {}. It took {} s. CPU steal time: {stolen}.", self.rounds, begun.elapsed().as_secs());
+        run.runner.report(&table::render(&run.runner.results, run.binaries.len()), &footnotes);
         outcome
     }
 
-    fn wants(&self, group: Group) -> bool {
-        self.only.is_empty() || self.only.contains(&group)
+    fn wants(&self, groups: &[Group]) -> bool {
+        self.only.is_empty() || groups.iter().any(|group| self.only.contains(group))
     }
 
-    /// The selected loads of the connectors.
-    fn connector_loads(&self) -> Vec<Load> {
-        let loads = [
-            (Load::Steady(1_000), self.wants(Group::Latency) || self.wants(Group::Defaults)),
-            (Load::AtLeastOnce, self.wants(Group::Latency)),
-            (Load::Spread, self.wants(Group::Latency)),
-            (Load::Steady(100), self.wants(Group::Rates)),
-            (Load::Steady(10_000), self.wants(Group::Rates)),
-            (Load::Drain, self.wants(Group::Drain)),
-        ];
-        loads.into_iter().filter_map(|(load, is_wanted)| is_wanted.then_some(load)).collect()
+    fn measure_connector(&self, pipeline: &mut Pipeline, load: &ConnectorLoad) -> Result<Figures> {
+        match load.steady {
+            Some(steady) => pipeline.latency(steady, self.seconds),
+            None => pipeline.drain(BACKLOG_ROWS_PER_SECOND * self.seconds),
+        }
     }
 
-    fn measure(&self, pipeline: &mut Pipeline, load: Load) -> Result<Figures> {
-        let steady = match load {
-            Load::Drain => return pipeline.drain(BACKLOG_ROWS_PER_SECOND * self.seconds),
-            Load::Steady(rate) => Steady { rate, partitions: 1 },
-            Load::Spread => Steady { rate: 1_000, partitions: 24 },
-            _ => Steady { rate: 1_000, partitions: 1 },
+    /// Runs the loads of one durability on new topics.
+    fn measure_broker(&self, server: &Server, durability: Durability, round: usize) -> Result<Vec<(&str, Figures)>> {
+        let (seconds, half) = (self.seconds, self.seconds as f64 / 2.0);
+        let (records, count) = (BULK_RECORDS_PER_SECOND * seconds, ROUNDTRIPS_PER_SECOND * seconds);
+        let produce = format!("produce --create --records {records}");
+        let bulk = format!("{produce} --topic bulk-{round} --seconds {seconds} --warmup {}", records / 40);
+        let single = format!(
+            "{produce} --topic single-{round} --batch-records 1 --connections 8 --seconds {half} --warmup 1000"
+        );
+        let roundtrip = format!("roundtrip --create --topic roundtrip-{round} --count {count} --warmup {}", count / 5);
+        let fetch = format!("fetch --topic bulk-{round} --records {} --seconds {half}", u64::MAX);
+        let loads = match durability {
+            Durability::Synced => vec![(BULK_SYNCED, bulk), (SINGLE, single), (ROUNDTRIP, roundtrip)],
+            Durability::Written => vec![(BULK_UNSYNCED, bulk), (FETCH, fetch)],
         };
-        pipeline.latency(steady, self.seconds)
+        let mut results = Vec::new();
+        for (name, command) in loads {
+            let load = Load::against(&server.target(), &command)?;
+            settle(load.bulk_bytes());
+            let is_bulk = load.bulk_bytes() > 0;
+            let figures = if is_bulk { with_peaks(&[("broker", server.process())], || load.run()) } else { load.run() };
+            results.push((name, figures?));
+        }
+        Connection::open(server.address())?.delete_topic(&format!("bulk-{round}"))?;
+        thread::sleep(DELETE_TIME);
+        Ok(results)
     }
 }
 
@@ -150,7 +225,7 @@ fn setting(text: &str) -> Result<(String, String)> {
 
 /// A warm Debezium and its Kafka.
 struct Peer {
-    subject: Subject,
+    side: Side,
     /// Declared before the pipeline, so that its processes are resumed before they are ended.
     paused: Option<[Paused; 2]>,
     pipeline: Pipeline,
@@ -159,87 +234,80 @@ struct Peer {
 struct Run<'a> {
     options: &'a Comparison,
     directory: &'a Path,
-    binaries: Vec<Program>,
+    binaries: Vec<PathBuf>,
     kafka: Option<Program>,
-    table: Table,
+    runner: Runner,
 }
 
 impl Run<'_> {
     fn all(&mut self) -> Result<()> {
         self.connectors()?;
         for (group, durability) in [(Group::Synced, Durability::Synced), (Group::Unsynced, Durability::Written)] {
-            if self.options.wants(group) {
+            if self.options.wants(&[group]) {
                 self.brokers(durability)?;
             }
         }
         match &self.options.saga_load {
-            Some(program) if self.options.wants(Group::Saga) => self.saga(program),
+            Some(program) if self.options.wants(&[Group::Saga]) => {
+                self.runner.run_load(SAGA, &[Side::Build(0)], |_| saga(program, self.options.seconds))
+            }
             _ => Ok(()),
         }
-    }
-
-    fn rounds(&self) -> std::ops::RangeInclusive<usize> {
-        1..=usize::from(self.options.rounds)
     }
 
     /// Pillion is started for each load, because it needs no warm-up and its settings differ.
     fn connectors(&mut self) -> Result<()> {
         let (options, mut peers) = (self.options, self.warm_debeziums()?);
-        for round in self.rounds() {
-            for load in options.connector_loads() {
-                let takes_part = |subject: &Subject| match load {
-                    Load::Steady(1_000) => true,
-                    Load::Steady(_) | Load::Drain => *subject == Subject::TunedDebezium,
-                    _ => false,
-                };
-                let subjects = (0..self.binaries.len()).map(Subject::Pillion);
-                let subjects = subjects.chain(peers.iter().map(|peer| peer.subject).filter(takes_part));
-                for subject in in_turn(round, subjects.collect()) {
-                    eprintln!("round {round}: {}, {load}", subject.name());
-                    let figures = if let Subject::Pillion(binary) = subject {
-                        let delivery =
-                            if load == Load::AtLeastOnce { Delivery::AtLeastOnce } else { Delivery::ExactlyOnce };
-                        let (connector, broker) = (&options.connector_settings, &options.broker_settings);
-                        let mut pipeline =
-                            Pipeline::pillion(self.directory, &self.binaries[binary], delivery, connector, broker)?;
-                        options.measure(&mut pipeline, load)?
-                    } else {
-                        let peer =
-                            peers.iter_mut().find(|peer| peer.subject == subject).context("the peer is not running")?;
-                        peer.paused = None;
-                        let figures = options.measure(&mut peer.pipeline, load)?;
-                        peer.paused = Some(peer.pipeline.pause()?);
-                        figures
-                    };
-                    self.table.add(subject, load, figures);
-                }
+        let mut steps = Vec::new();
+        for load in [STEADY, AT_LEAST_ONCE, SPREAD, SLOW, FAST, DRAIN] {
+            let mut sides: Vec<Side> = (0..self.binaries.len()).map(Side::Build).collect();
+            sides.extend(peers.iter().map(|peer| peer.side).filter(|side| load.peers.contains(side)));
+            if options.wants(load.groups) {
+                steps.push(Step::new(load.name, &sides, load));
             }
         }
-        Ok(())
+        self.runner.run(&steps, |load, turn| {
+            let figures = if let Side::Build(index) = turn.side {
+                let ways = Ways {
+                    directory: self.directory.to_owned(),
+                    pillion: self.binaries[index].clone(),
+                    broker_settings: options.broker_settings.clone(),
+                    delivery: load.delivery,
+                    ..Ways::default()
+                };
+                let mut pipeline = Pipeline::pillion(&ways, &options.connector_settings)?;
+                options.measure_connector(&mut pipeline, load)?
+            } else {
+                let peer = peers.iter_mut().find(|peer| peer.side == turn.side).context("the peer is not running")?;
+                peer.paused = None;
+                let figures = options.measure_connector(&mut peer.pipeline, load)?;
+                peer.paused = Some(peer.pipeline.pause()?);
+                figures
+            };
+            turn.record(load.name, figures)
+        })
     }
 
     fn warm_debeziums(&self) -> Result<Vec<Peer>> {
         let (options, mut peers) = (self.options, Vec::new());
         let Some(kafka) = &self.kafka else { return Ok(peers) };
-        let wants_tuned = [Group::Latency, Group::Rates, Group::Drain].into_iter().any(|group| options.wants(group));
-        for (subject, is_wanted) in
-            [(Subject::TunedDebezium, wants_tuned), (Subject::DefaultDebezium, options.wants(Group::Defaults))]
-        {
-            if !is_wanted {
-                continue;
-            }
-            eprintln!("starting and warming up {}", subject.name());
+        let debeziums: [(Side, &[Group]); 2] = [
+            (Side::TunedDebezium, &[Group::Latency, Group::Rates, Group::Drain]),
+            (Side::Debezium, &[Group::Defaults]),
+        ];
+        for (side, _) in debeziums.into_iter().filter(|(_, groups)| options.wants(groups)) {
+            eprintln!("starting and warming up {}", side.name());
             let program = debezium_from_environment().with_context(|| format!("DEBEZIUM is not set. {PEERS_HINT}"))?;
-            let (is_tuned, directory) =
-                (subject == Subject::TunedDebezium, self.directory.join(format!("{subject:?}")));
-            let mut pipeline = Pipeline::debezium(&directory, kafka, &program, is_tuned)?;
+            let is_tuned = side == Side::TunedDebezium;
+            let mut pipeline =
+                Pipeline::debezium(&self.directory.join(format!("{side:?}")), kafka, &program, is_tuned)?;
             if is_tuned {
-                options.measure(&mut pipeline, Load::Drain)?;
+                options.measure_connector(&mut pipeline, &DRAIN)?;
             }
             for (rate, multiple) in WARM_UP {
                 pipeline.latency(Steady { rate, partitions: 1 }, multiple * options.seconds)?;
             }
-            peers.push(Peer { subject, paused: Some(pipeline.pause()?), pipeline });
+            peers.push(Peer { side, paused: Some(pipeline.pause()?), pipeline });
         }
         Ok(peers)
     }
@@ -255,41 +323,33 @@ impl Run<'_> {
             // By default it would remove a deleted topic's files a minute later, during another load.
             let settings = [KAFKA_PAUSE_SETTING, ("log.segment.delete.delay.ms", "0")];
             let server = kafka.start_with(&folder.path().join("kafka"), durability, &settings, |command| command)?;
-            broker::measure(&server, durability, 0, options.seconds)?;
-            brokers.push((Subject::Kafka, Some(Paused::new(server.process())?), server));
+            options.measure_broker(&server, durability, 0)?;
+            brokers.push((Side::Kafka, Some(Paused::new(server.process())?), server));
         }
         for (index, binary) in self.binaries.iter().enumerate() {
-            let server =
-                binary.start_with(&folder.path().join(index.to_string()), durability, &settings, |command| command)?;
-            brokers.push((Subject::Pillion(index), Some(Paused::new(server.process())?), server));
+            let (pillion, folder) = (Program::Pillion(binary.clone()), folder.path().join(index.to_string()));
+            let server = pillion.start_with(&folder, durability, &settings, |command| command)?;
+            brokers.push((Side::Build(index), Some(Paused::new(server.process())?), server));
         }
-        for round in self.rounds() {
-            for (subject, paused, server) in in_turn(round, brokers.iter_mut().collect()) {
-                eprintln!("round {round}: {}, {} and other broker loads", subject.name(), Load::Bulk(durability));
-                *paused = None;
-                let results = broker::measure(server, durability, round, options.seconds);
-                server.check_running()?;
-                *paused = Some(Paused::new(server.process())?);
-                results?.into_iter().for_each(|(load, figures)| self.table.add(*subject, load, figures));
-            }
-        }
-        Ok(())
+        let sides: Vec<Side> = brokers.iter().map(|(side, ..)| *side).collect();
+        self.runner.run(&[Step::new(format!("broker loads, {}", durability.name()), &sides, ())], |(), turn| {
+            let (_, paused, server) =
+                brokers.iter_mut().find(|(side, ..)| *side == turn.side).context("the broker is not running")?;
+            *paused = None;
+            let results = options.measure_broker(server, durability, turn.round);
+            server.check_running()?;
+            *paused = Some(Paused::new(server.process())?);
+            results?.into_iter().try_for_each(|(load, figures)| turn.record(load, figures))
+        })
     }
+}
 
-    fn saga(&mut self, program: &Path) -> Result<()> {
-        for round in self.rounds() {
-            eprintln!("round {round}: the saga");
-            settle(0);
-            let orders = (ORDERS_PER_SECOND * self.options.seconds).to_string();
-            let output = Command::new(program).args([&orders, "0"]).output();
-            let output = output.with_context(|| format!("cannot start {}", program.display()))?;
-            ensure!(output.status.success(), "saga_load failed:\n{}", String::from_utf8_lossy(&output.stderr));
-            let text = String::from_utf8_lossy(&output.stdout);
-            let rate = text.split_once("done at ").and_then(|(_, rest)| rest.split_once('/')?.0.parse().ok());
-            let mut figures = Figures::default();
-            figures.add("orders_per_s", rate.with_context(|| format!("saga_load printed no rate:\n{text}"))?);
-            self.table.add(Subject::Pillion(0), Load::Saga, figures);
-        }
-        Ok(())
-    }
+fn saga(program: &Path, seconds: u64) -> Result<Figures> {
+    settle(0);
+    let output = Command::new(program).args([&(ORDERS_PER_SECOND * seconds).to_string(), "0"]).output();
+    let output = output.with_context(|| format!("cannot start {}", program.display()))?;
+    ensure!(output.status.success(), "saga_load failed:\n{}", String::from_utf8_lossy(&output.stderr));
+    let text = String::from_utf8_lossy(&output.stdout);
+    let rate = text.split_once("done at ").and_then(|(_, rest)| rest.split_once('/')?.0.parse().ok());
+    Ok(Figures::of("orders_per_s", rate.with_context(|| format!("saga_load printed no rate:\n{text}"))?))
 }

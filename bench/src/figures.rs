@@ -13,6 +13,11 @@ use crate::process::Used;
 pub(crate) struct Figures(Vec<(String, f64)>);
 
 impl Figures {
+    /// A single number.
+    pub(crate) fn of(name: &str, value: f64) -> Self {
+        Self(vec![(name.to_owned(), value)])
+    }
+
     /// Adds a number.
     pub(crate) fn add(&mut self, name: impl Into<String>, value: f64) {
         self.0.push((name.into(), value));

@@ -5,7 +5,8 @@
 //! load::{commits, transactions, group::{start, rebalance, size}} ── the same of the coordinators
 //! null                a broker that stores nothing: the generator's own ceiling
 //! server              brokers under test: ours, Apache Kafka, the null broker ── children
-//! suite, limits       `make bench`: rounds, medians, a table beside Apache Kafka
+//! runner              the flags, the rounds and the table of the benchmarks below, except backlog
+//! suite, limits       `make bench`: the broker beside Apache Kafka and the machine's limits
 //! backlog             `make backlog`: a full log in little memory, read back and checked
 //! cdc                 `make bench-cdc`: the outbox connector beside the walsender alone, Kafka and Debezium
 //! cdc::capture        `make bench-capture`: table capture on pgbench's tables, beside Debezium
@@ -31,6 +32,7 @@ mod load;
 mod memory;
 mod null;
 mod process;
+mod runner;
 mod server;
 mod socket;
 mod start;
@@ -58,17 +60,8 @@ struct CommandLine {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    Produce(load::produce::ProduceLoad),
-    Fetch(load::fetch::FetchLoad),
-    Librdkafka(load::librdkafka::LibrdkafkaLoad),
-    Roundtrip(load::roundtrip::RoundtripLoad),
-    Connections(load::connections::ConnectionsLoad),
-    Partitions(load::partitions::PartitionsLoad),
-    Commits(load::commits::CommitsLoad),
-    Transactions(load::transactions::TransactionsLoad),
-    GroupStart(load::group::start::GroupStartLoad),
-    GroupRebalance(load::group::rebalance::GroupRebalanceLoad),
-    GroupSize(load::group::size::GroupSizeLoad),
+    #[command(flatten)]
+    Load(load::Load),
     Start(start::StartLoad),
     Null(null::NullBroker),
     Limits(limits::Limits),
@@ -94,17 +87,7 @@ fn main() -> ExitCode {
 fn run(line: CommandLine) -> Result<()> {
     children::end_all_on_signals()?;
     let figures = match line.command {
-        Command::Produce(load) => load.run(),
-        Command::Fetch(load) => load.run(),
-        Command::Librdkafka(load) => load.run(),
-        Command::Roundtrip(load) => load.run(),
-        Command::Connections(load) => load.run(),
-        Command::Partitions(load) => load.run(),
-        Command::Commits(load) => load.run(),
-        Command::Transactions(load) => load.run(),
-        Command::GroupStart(load) => load.run(),
-        Command::GroupRebalance(load) => load.run(),
-        Command::GroupSize(load) => load.run(),
+        Command::Load(load) => load.run(),
         Command::Start(load) => load.run(),
         Command::Limits(limits) => limits.run(),
         Command::Null(broker) => return broker.run(),

@@ -31,6 +31,12 @@ pub(crate) enum Durability {
     Synced,
 }
 
+impl Durability {
+    pub(crate) fn name(self) -> &'static str {
+        if self == Self::Written { "written" } else { "synced" }
+    }
+}
+
 /// A program that can be started as a broker.
 #[derive(Debug, Clone)]
 pub(crate) enum Program {
@@ -53,16 +59,25 @@ pub(crate) struct Server {
     pub(crate) started_cpu: Duration,
 }
 
-impl Program {
-    /// Our broker's binary: the one given, or the one beside this program.
-    pub(crate) fn pillion(given: Option<&Path>) -> Result<Self> {
-        let beside = std::env::current_exe()?.with_file_name("pillion");
-        let binary = given.unwrap_or(&beside);
-        ensure!(binary.is_file(), "{} is missing. Build it with `cargo build --release -p pillion`", binary.display());
-        // It is started in another directory.
-        Ok(Self::Pillion(std::path::absolute(binary)?))
-    }
+/// The path of pillion's binary: the one given, or the one next to this program.
+pub(crate) fn pillion_binary(given: Option<&Path>) -> Result<PathBuf> {
+    let beside = std::env::current_exe()?.with_file_name("pillion");
+    let binary = given.unwrap_or(&beside);
+    ensure!(binary.is_file(), "{} is missing. Build it with `cargo build --release -p pillion`", binary.display());
+    // It is started in another directory.
+    Ok(std::path::absolute(binary)?)
+}
 
+/// The Apache Kafka that the environment names. Prints a hint if there is none.
+pub(crate) fn kafka_if_configured() -> Result<Option<Program>> {
+    let kafka = Kafka::from_environment()?.map(Program::Kafka);
+    if kafka.is_none() {
+        eprintln!("Apache Kafka is not measured: run make with PEERS=1, or set KAFKA_HOME.");
+    }
+    Ok(kafka)
+}
+
+impl Program {
     /// Its name in tables.
     pub(crate) fn name(&self) -> &'static str {
         match self {

@@ -10,7 +10,7 @@ use clap::Args;
 use crate::children::OwnFolder;
 use crate::figures::Figures;
 use crate::process::Meter;
-use crate::server::{Durability, Kafka, Program, Server};
+use crate::server::{Durability, Kafka, Program, Server, pillion_binary};
 
 /// How long a broker is left alone before its idleness is measured.
 const SETTLE: Duration = Duration::from_secs(2);
@@ -40,7 +40,7 @@ impl StartLoad {
         let program = if self.kafka {
             Program::Kafka(Kafka::from_environment()?.context("set KAFKA_HOME or KAFKA_CLASSPATH")?)
         } else {
-            Program::pillion(self.pillion.as_deref())?
+            Program::Pillion(pillion_binary(self.pillion.as_deref())?)
         };
         let folder = OwnFolder::data(&self.directory, "start")?;
         let server = program.start(folder.path(), Durability::Synced, |command| command)?;

@@ -12,11 +12,6 @@
 
 mod mode;
 mod sink;
-mod table;
-
-use std::fs;
-use std::path::PathBuf;
-use std::time::Instant;
 
 use anyhow::{Result, ensure};
 use clap::Args;
@@ -24,39 +19,53 @@ use clap::Args;
 use self::mode::Mode;
 pub(crate) use self::mode::Telemetry;
 use self::sink::Sink;
-use crate::cdc::traced::TracedDrains;
+use crate::cdc::backlog::{self, Shape};
+use crate::cdc::database::Database;
+use crate::cdc::drain;
+use crate::cdc::relay::Ways;
 use crate::children::OwnFolder;
-use crate::figures::{Figures, number};
-use crate::load::Target;
-use crate::load::produce::ProduceLoad;
-use crate::load::roundtrip::RoundtripLoad;
+use crate::figures::Figures;
+use crate::limits::settle;
+use crate::load::Load;
+use crate::runner::results::Side;
+use crate::runner::table::{self, Figure, Table};
+use crate::runner::{Paths, Selection, Step, Turn};
 use crate::server::{Durability, Program};
-use crate::suite::StealClock;
-use crate::suite::results::{Results, Side};
+
+/// The records of one turn. They have fewer bytes than a broker leaves unsynced, so that the disk does not hide the
+/// cost of tracing.
+const PRODUCE_RECORDS: u64 = 40_000;
+
+const PRODUCE_FIGURES: [Figure<'_>; 2] = [("{}, records/s", "records_per_s", ""), ("{}, spans", "spans", "")];
+const ROUNDTRIP_FIGURES: [Figure<'_>; 1] = [("{}, µs p50", "way_p50_us", "")];
+const DRAIN_FIGURES: [Figure<'_>; 4] = [
+    ("{}, rows/s", "rows_per_s", ""),
+    ("{}, CPU µs a row", "cpu_us_each", ""),
+    ("{}, spans a row", "spans_each", ""),
+    ("{}, MB at most", "connector_peak_mb", ""),
+];
+const TABLE: Table = Table {
+    medians: &[Mode::Off.column(), Mode::OneInHundred.column(), Mode::All.column()],
+    ratios: &[
+        ("1 % / off", Mode::OneInHundred.column(), Mode::Off.column()),
+        ("100 % / off", Mode::All.column(), Mode::Off.column()),
+    ],
+};
+const FOOTNOTES: &str = "\
+Every record and row carries a trace context of its own in every mode. 1 % and 100 %: so many of them sampled, the broker
+with telemetry.broker.spans=sampled. Spans go by HTTP to a sink in the load generator that only counts them; it shares the
+machine. Rows have 500 bytes of payload, records 1 KiB, batches 100 records. Spans: received until everything had ended; a
+relayed row has one, and each batch with a sampled record two (one where nothing is synced).";
 
 /// Measure what tracing costs: off, 1 % and 100 % of traces sampled, alternating
 #[derive(Debug, Clone, Args)]
+#[command(mut_arg("rounds", |rounds| rounds.help("Number of rounds [default: 5, or 1 with --quick]")))]
 pub(crate) struct TracingSuite {
-    /// One round of short loads
-    #[arg(long)]
-    quick: bool,
-    /// Rounds [default: 5, with --quick 1]
-    #[arg(long)]
-    rounds: Option<usize>,
-    /// Only loads whose name contains this
-    #[arg(long, default_value = "")]
-    only: String,
-    /// Our binary [default: beside this program]
-    #[arg(long)]
-    pillion: Option<PathBuf>,
-    /// Where brokers' data and the JSON lines go; Postgres' data is where temporary files are
-    #[arg(long, default_value = "target/bench")]
-    directory: PathBuf,
+    #[command(flatten)]
+    selection: Selection,
+    #[command(flatten)]
+    paths: Paths,
 }
-
-/// Records of one turn: fewer bytes than a broker leaves unsynced, so that no disk hides what tracing costs where none is waited for.
-const PRODUCE_RECORDS: u64 = 40_000;
-const ROUNDTRIPS: u64 = 400;
 
 /// How much is done in a round.
 struct Scale {
@@ -65,145 +74,106 @@ struct Scale {
     rows: u64,
 }
 
+enum Work {
+    Brokers(Durability),
+    Connectors(Shape),
+}
+
 impl TracingSuite {
     /// Runs everything and prints the table.
     pub(crate) fn run(&self) -> Result<()> {
-        let (begun, steal) = (Instant::now(), StealClock::start());
-        let scale = match self.quick {
+        let scale = match self.selection.quick {
             true => Scale { broker_turns: 3, drain_turns: 1, rows: 20_000 },
-            // Drains of some seconds: in one of a single second, a breath or a commit more is several per cent.
+            // A drain lasts several seconds, because one more delay or commit is several per cent of a single second.
             false => Scale { broker_turns: 24, drain_turns: 4, rows: 400_000 },
         };
-        let rounds = self.rounds.unwrap_or(if self.quick { 1 } else { 5 });
-        ensure!(rounds > 0, "one round at least");
-        fs::create_dir_all(&self.directory)?;
-        let pillion = Program::pillion(self.pillion.as_deref())?;
-        let mut results = Results::to_file(&self.directory.join("bench-tracing.jsonl"))?;
-        let mut drains = TracedDrains::start(self.directory.clone(), pillion.clone())?;
-        for round in 1..=rounds {
-            for durability in [Durability::Synced, Durability::Written] {
-                if table::broker_loads(durability).iter().any(|load| self.wants(load)) {
-                    self.brokers(round, (&pillion, durability), &scale, &mut results)?;
-                }
-            }
-            for each in TracedDrains::TRANSACTIONS.into_iter().filter(|each| self.wants(&table::drain(*each))) {
-                connectors(round, (&mut drains, each), &scale, &mut results)?;
+        let rounds = self.selection.rounds(5);
+        ensure!(rounds > 0, "at least one round is required");
+        let (mut steps, mut rows) = (Vec::new(), Vec::new());
+        for durability in [Durability::Synced, Durability::Written] {
+            let [produce, roundtrip] = broker_loads(durability);
+            if self.selection.wants(&produce) || self.selection.wants(&roundtrip) {
+                steps.push(Step::new(format!("{produce}, {roundtrip}"), &[Side::Pillion], Work::Brokers(durability)));
+                rows.extend(table::rows(&produce, &PRODUCE_FIGURES));
+                rows.extend(table::rows(&roundtrip, &ROUNDTRIP_FIGURES));
             }
         }
-        if let Some(percent) = steal.percent() {
-            println!("the host took {} % of the processors' time away during the run", number(percent));
+        for shape in [Shape::Single, Shape::Hundred].into_iter().filter(|shape| self.selection.wants(shape.name())) {
+            steps.push(Step::new(shape.name(), &[Side::Pillion], Work::Connectors(shape)));
+            rows.extend(table::rows(shape.name(), &DRAIN_FIGURES));
         }
-        println!("\n{}\n{}", table::render(&results), table::FOOTNOTES);
-        let (seconds, lines) = (begun.elapsed().as_secs(), results.path().display());
-        println!("Rounds: {rounds}, medians are shown. It took {seconds} s. Every measurement: {lines}");
-        Ok(())
-    }
 
-    fn wants(&self, load: &str) -> bool {
-        load.contains(&self.only)
-    }
-
-    /// A broker for each mode, all running; they are loaded in turns: throughput, then one record's way.
-    fn brokers(
-        &self,
-        round: usize,
-        (pillion, durability): (&Program, Durability),
-        scale: &Scale,
-        results: &mut Results,
-    ) -> Result<()> {
-        let [produce, way] = table::broker_loads(durability);
-        eprintln!("round {round}: {produce}, {way}");
-        let mut brokers = Vec::new();
-        for mode in Mode::in_turn(round) {
-            let (folder, sink) = (OwnFolder::data(&self.directory, &format!("tracing-{mode:?}"))?, Sink::start()?);
-            let telemetry = Telemetry::to(&sink, mode);
-            let settings = telemetry.broker_settings();
-            let broker =
-                pillion.start_with(folder.path(), durability, settings, |command| telemetry.told_to(command))?;
-            brokers.push((mode, broker, sink, folder));
-        }
-        for turn in 0..scale.broker_turns {
-            for (mode, broker, ..) in &brokers {
-                let (share, create) = (Some(1.0 / mode.sampled_every() as f64), turn == 0);
-                crate::limits::settle(256 << 20);
-                let produced = produce_load(broker.target(), share, create).run()?;
-                results.add(round, Side::Pillion, &table::load(&produce, *mode), produced)?;
-                rustix::fs::sync();
-                let seen = roundtrip_load(broker.target(), share, create).run()?;
-                results.add(round, Side::Pillion, &table::load(&way, *mode), seen)?;
-            }
-            brokers.rotate_left(1);
-        }
-        for (mode, broker, sink, _folder) in brokers {
-            broker.stop()?;
-            let mut spans = Figures::default();
-            add_spans(&mut spans, &sink, PRODUCE_RECORDS * scale.broker_turns as u64);
-            results.add(round, Side::Pillion, &table::load(&produce, mode), spans)?;
-        }
+        let ways = Ways { directory: self.paths.directory.clone(), pillion: self.paths.pillion()?, ..Ways::default() };
+        let mut runner = self.paths.runner("bench-tracing.jsonl", rounds)?;
+        let database = Database::start()?;
+        runner.run(&steps, |work, turn| match *work {
+            Work::Brokers(durability) => brokers(&ways, durability, &scale, turn),
+            Work::Connectors(shape) => connectors(&database, &ways, shape, &scale, turn),
+        })?;
+        runner.report(&TABLE.render(&rows, &runner.results), FOOTNOTES);
         Ok(())
     }
 }
 
-/// A backlog for each share of sampled rows; the one of 1 % is drained in turns with tracing and without.
-fn connectors(
-    round: usize,
-    (drains, each): (&mut TracedDrains, u64),
-    scale: &Scale,
-    results: &mut Results,
-) -> Result<()> {
-    let (load, sink) = (table::drain(each), Sink::start()?);
-    eprintln!("round {round}: {load}");
-    for mut modes in [vec![Mode::OneInHundred, Mode::Off], vec![Mode::All]] {
-        drains.with_backlog((scale.rows, each), modes[0].sampled_every(), |drain| {
-            for _ in 0..scale.drain_turns {
-                for mode in &modes {
-                    let mut figures = drain(Telemetry::to(&sink, *mode))?;
-                    add_spans(&mut figures, &sink, scale.rows);
-                    results.add(round, Side::Pillion, &table::load(&load, *mode), figures)?;
-                }
-                modes.reverse();
-            }
-            Ok(())
-        })?;
+/// The names of a broker's throughput load and its latency load.
+fn broker_loads(durability: Durability) -> [String; 2] {
+    let synced = if durability == Durability::Synced { "synced" } else { "not synced" };
+    [format!("produce, {synced}"), format!("a record's way, {synced}")]
+}
+
+/// Starts a broker for each mode, and loads them in turns.
+fn brokers(ways: &Ways, durability: Durability, scale: &Scale, turn: &mut Turn<'_>) -> Result<()> {
+    let [produce, roundtrip] = broker_loads(durability);
+    let (pillion, mut brokers) = (Program::Pillion(ways.pillion.clone()), Vec::new());
+    for mode in Mode::in_turn(turn.round) {
+        let (folder, sink) = (OwnFolder::data(&ways.directory, &format!("tracing-{mode:?}"))?, Sink::start()?);
+        let telemetry = Telemetry::to(&sink, mode);
+        let settings = telemetry.broker_settings();
+        let broker = pillion.start_with(folder.path(), durability, settings, |command| telemetry.told_to(command))?;
+        brokers.push((mode, broker, sink, folder));
+    }
+    for index in 0..scale.broker_turns {
+        for (mode, broker, ..) in &brokers {
+            let (share, create) = (1.0 / mode.sampled_every() as f64, if index == 0 { "--create" } else { "" });
+            let run = |load: &str| Load::against(&broker.target(), &format!("{load} --traced {share} {create}"))?.run();
+            settle(256 << 20);
+            let produced = run(&format!("produce --topic traced --records {PRODUCE_RECORDS} --warmup 2000"))?;
+            turn.record(&mode.load(&produce), produced)?;
+            rustix::fs::sync();
+            turn.record(&mode.load(&roundtrip), run("roundtrip --topic traced-way --count 400 --warmup 100")?)?;
+        }
+        brokers.rotate_left(1);
+    }
+    for (mode, broker, sink, _folder) in brokers {
+        broker.stop()?;
+        let records = PRODUCE_RECORDS * scale.broker_turns as u64;
+        turn.record(&mode.load(&produce), with_spans(Figures::default(), &sink, records))?;
     }
     Ok(())
 }
 
-/// How many spans have come, in all and for each record; to be asked once the programs have ended.
-fn add_spans(figures: &mut Figures, sink: &Sink, records: u64) {
+/// Writes a backlog for each share of sampled rows. That of 1 % is drained in turns with and without tracing.
+fn connectors(database: &Database, ways: &Ways, shape: Shape, scale: &Scale, turn: &mut Turn<'_>) -> Result<()> {
+    let sink = Sink::start()?;
+    for mut modes in [vec![Mode::OneInHundred, Mode::Off], vec![Mode::All]] {
+        let backlog = backlog::write_traced(database, shape, scale.rows, Some(modes[0].sampled_every()))?;
+        for _ in 0..scale.drain_turns {
+            for &mode in &modes {
+                let ways = Ways { telemetry: Telemetry::to(&sink, mode), ..ways.clone() };
+                let figures = drain::to_consumer(database, &ways, Side::Pillion, &backlog)?;
+                turn.record(&mode.load(shape.name()), with_spans(figures, &sink, scale.rows))?;
+            }
+            modes.reverse();
+        }
+        backlog.remove(database)?;
+    }
+    Ok(())
+}
+
+/// Adds the number of received spans, in total and per record. The programs must have exited.
+fn with_spans(mut figures: Figures, sink: &Sink, records: u64) -> Figures {
     let spans = sink.take() as f64;
     figures.add("spans", spans);
     figures.add("spans_each", spans / records as f64);
-}
-
-fn produce_load(target: Target, traced: Option<f64>, create: bool) -> ProduceLoad {
-    ProduceLoad {
-        target,
-        topic: "traced".to_owned(),
-        create,
-        partitions: 1,
-        record_size: 1024,
-        batch_records: 100,
-        in_flight: 5,
-        connections: 1,
-        acks: -1,
-        records: PRODUCE_RECORDS,
-        seconds: 60.0,
-        warmup: PRODUCE_RECORDS / 20,
-        rate: 0.0,
-        traced,
-    }
-}
-
-fn roundtrip_load(target: Target, traced: Option<f64>, create: bool) -> RoundtripLoad {
-    RoundtripLoad {
-        target,
-        topic: "traced-way".to_owned(),
-        create,
-        record_size: 1024,
-        count: ROUNDTRIPS,
-        warmup: ROUNDTRIPS / 4,
-        rate: 0.0,
-        traced,
-    }
+    figures
 }

@@ -17,7 +17,7 @@ pub(super) const TOPIC: &str = "outbox.event.order";
 
 /// How rows are spread over transactions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Shape {
+pub(crate) enum Shape {
     /// Each in its own.
     Single,
     /// A hundred in each.
@@ -31,7 +31,7 @@ impl Shape {
     pub(super) const ALL: [Self; 3] = [Self::Single, Self::Hundred, Self::One];
 
     /// Its load's name.
-    pub(super) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Single => "backlog, transactions of 1",
             Self::Hundred => "backlog, transactions of 100",
@@ -50,7 +50,7 @@ impl Shape {
 
 /// A backlog in the database.
 #[derive(Debug)]
-pub(super) struct Backlog {
+pub(crate) struct Backlog {
     /// Its rows.
     pub(super) rows: u64,
     /// The position behind its last transaction.
@@ -85,7 +85,7 @@ pub(super) fn write(database: &Database, shape: Shape, rows: u64) -> Result<Back
 ///
 /// # Errors
 /// As [`write`].
-pub(super) fn write_traced(
+pub(crate) fn write_traced(
     database: &Database,
     shape: Shape,
     rows: u64,
@@ -123,7 +123,7 @@ impl Backlog {
     }
 
     /// Removes it.
-    pub(super) fn remove(self, database: &Database) -> Result<()> {
+    pub(crate) fn remove(self, database: &Database) -> Result<()> {
         database.drop_slot(BASE_SLOT)?;
         database.execute("TRUNCATE outbox")
     }

@@ -3,26 +3,19 @@
 mod measurement;
 mod workload;
 
-use std::fs;
-use std::path::PathBuf;
-use std::time::Instant;
-
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 
 use self::workload::Workload;
 use super::database::Database;
 use super::relay::Ways;
-use super::{Delivery, TUNED_DEBEZIUM, in_turn, ways};
-use crate::figures::number;
-use crate::suite::StealClock;
-use crate::suite::results::{Results, Side};
-use crate::suite::table::aligned;
+use super::{DEBEZIUM, KAFKA, TUNED_DEBEZIUM, ways};
+use crate::runner::results::Side;
+use crate::runner::table::{self, Column, Figure, Row, Table};
+use crate::runner::{Paths, Runner};
 
-const SIDES: [Side; 3] = [Side::Pillion, Side::Kafka, Side::Debezium];
-const HEAD: [&str; 5] = ["work", "pillion", "pillion → Kafka", "Debezium → Kafka", "pillion / Debezium"];
-/// The label, name and unit of the figures that follow a load's rate in the table.
-const DETAILS: [(&str, &str, &str); 6] = [
+const FIGURES: [Figure<'_>; 7] = [
+    ("{}", "rows_per_s", "rows/s"),
     ("… record size", "bytes_each", "bytes"),
     ("… connector and broker", "cpu_us_each", "CPU µs a row"),
     ("… connector's peak, private", "connector_private_mb", "MB"),
@@ -30,6 +23,10 @@ const DETAILS: [(&str, &str, &str); 6] = [
     ("… broker's peak, private", "broker_private_mb", "MB"),
     ("… broker's peak, resident", "broker_peak_mb", "MB"),
 ];
+const TABLE: Table = Table {
+    medians: &[Column::PILLION, KAFKA, DEBEZIUM],
+    ratios: &[("pillion / Debezium", Column::PILLION, DEBEZIUM)],
+};
 const FOOTNOTES: &str = "\
 PostgreSQL, connector, broker and read_committed consumers all run on this machine. Each table has a topic with one
 partition, and the number of its records is verified. A pgbench transaction changes four rows. Pillion delivers exactly once
@@ -65,50 +62,35 @@ pub(crate) struct CaptureSuite {
     /// Record formats of the snapshot and the backlog
     #[arg(long, value_enum, value_delimiter = ',', default_value = "schemas,schemaless")]
     formats: Vec<Format>,
-    /// Path of the pillion binary [default: next to this program]
-    #[arg(long)]
-    pillion: Option<PathBuf>,
-    /// Directory for broker data and the JSON results; the database uses the temporary directory
-    #[arg(long, default_value = "target/bench")]
-    directory: PathBuf,
+    #[command(flatten)]
+    paths: Paths,
 }
 
 impl CaptureSuite {
     /// Runs every load and prints the table, which is partial if a load fails.
     pub(crate) fn run(&self) -> Result<()> {
-        let (begun, steal) = (Instant::now(), StealClock::start());
-        fs::create_dir_all(&self.directory)?;
-        let mut ways = ways(&self.directory, self.pillion.as_deref(), Delivery::ExactlyOnce)?;
-        ways.debezium_settings = &TUNED_DEBEZIUM;
-        let results = Results::to_file(&self.directory.join("bench-capture.jsonl"))?;
-        let mut run = Run { database: Database::start()?, ways, results, loads: Vec::new() };
+        let ways = Ways { debezium_settings: &TUNED_DEBEZIUM, ..ways(&self.paths)? };
+        let runner = self.paths.runner("bench-capture.jsonl", self.rounds.into())?;
+        let mut run = Run { database: Database::start()?, ways, runner, rows: Vec::new() };
         println!("{}", run.database.version()?);
-
         let outcome = self.measure(&mut run);
-        if let Some(percent) = steal.percent() {
-            println!("CPU steal time was {} % during the run", number(percent));
-        }
-        println!("\n{}\n{FOOTNOTES}", run.table());
-        let (seconds, lines) = (begun.elapsed().as_secs(), run.results.path().display());
-        println!("Rounds: {}, medians are shown. It took {seconds} s. Every measurement: {lines}", self.rounds);
+        run.runner.report(&TABLE.render(&run.rows, &run.runner.results), FOOTNOTES);
         outcome
     }
 
     fn measure(&self, run: &mut Run) -> Result<()> {
-        let sides = run.ways.connectors();
         workload::create_tables(&run.database, self.scale)?;
-        let snapshot = Workload::snapshot(&run.database)?;
-        run.compare(&snapshot, &self.formats, &sides, self.rounds)?;
+        run.compare(&Workload::snapshot(&run.database)?, &self.formats)?;
         if self.transactions > 0 {
             let backlog = Workload::transactions(&run.database, self.transactions)?;
-            run.compare(&backlog, &self.formats, &sides, self.rounds)?;
+            run.compare(&backlog, &self.formats)?;
             backlog.remove(&run.database)?;
         }
         if self.large_rows > 0 {
             let transaction = Workload::one_transaction(&run.database, self.large_rows)?;
-            run.compare(&transaction, &[Format::Schemaless], &[Side::Pillion], 1)?;
+            run.once(&transaction)?;
             transaction.remove(&run.database)?;
-            run.compare(&Workload::snapshot(&run.database)?, &[Format::Schemaless], &[Side::Pillion], 1)?;
+            run.once(&Workload::snapshot(&run.database)?)?;
         }
         Ok(())
     }
@@ -117,40 +99,32 @@ impl CaptureSuite {
 struct Run {
     database: Database,
     ways: Ways,
-    results: Results,
-    /// The names of the loads, in the order of the table.
-    loads: Vec<String>,
+    runner: Runner,
+    rows: Vec<Row>,
 }
 
 impl Run {
-    fn compare(&mut self, workload: &Workload, formats: &[Format], sides: &[Side], rounds: u16) -> Result<()> {
+    /// Measures every side in every round and format.
+    fn compare(&mut self, workload: &Workload, formats: &[Format]) -> Result<()> {
         for &format in formats {
-            let load = format!("{}, {} schemas", workload.name, if format == Format::Schemas { "with" } else { "no" });
-            self.loads.push(load.clone());
-            for round in 1..=usize::from(rounds) {
-                for side in in_turn(round, sides.to_vec()) {
-                    let figures = measurement::measure(&self.database, &self.ways, side, workload, format)?;
-                    let rate = number(figures.get("rows_per_s").unwrap_or_default());
-                    eprintln!("round {round}: {}, {load}: {rate} rows/s", side.name());
-                    self.results.add(round, side, &load, figures)?;
-                }
-            }
+            let load = self.add_rows(workload, format);
+            let measure = |side| measurement::measure(&self.database, &self.ways, side, workload, format);
+            self.runner.run_load(&load, &self.ways.connectors(), measure)?;
         }
         Ok(())
     }
 
-    fn table(&self) -> String {
-        let mut lines = Vec::new();
-        for load in &self.loads {
-            for (label, figure, unit) in [(load.as_str(), "rows_per_s", "rows/s")].into_iter().chain(DETAILS) {
-                let [pillion, kafka, debezium] = SIDES.map(|side| self.results.median(side, load, figure));
-                let cell = |value: Option<f64>, unit: &str| {
-                    value.map_or_else(|| "–".to_owned(), |value| format!("{} {unit}", number(value)))
-                };
-                let ratio = cell(pillion.zip(debezium).map(|(pillion, debezium)| pillion / debezium), "×");
-                lines.push([label.to_owned(), cell(pillion, unit), cell(kafka, unit), cell(debezium, unit), ratio]);
-            }
-        }
-        aligned(&HEAD.map(str::to_owned), &lines)
+    /// Measures only pillion, once and without schemas.
+    fn once(&mut self, workload: &Workload) -> Result<()> {
+        let load = self.add_rows(workload, Format::Schemaless);
+        let figures = measurement::measure(&self.database, &self.ways, Side::Pillion, workload, Format::Schemaless)?;
+        self.runner.results.add(1, Side::Pillion, &load, figures)
+    }
+
+    /// Adds a load to the table, and returns its name.
+    fn add_rows(&mut self, workload: &Workload, format: Format) -> String {
+        let load = format!("{}, {} schemas", workload.name, if format == Format::Schemas { "with" } else { "no" });
+        self.rows.extend(table::rows(&load, &FIGURES));
+        load
     }
 }

@@ -26,7 +26,7 @@ CREATE TABLE outbox (
 CREATE PUBLICATION pillion_outbox FOR TABLE outbox WITH (publish = 'insert', publish_via_partition_root = true);";
 
 /// A running server and a connection to it.
-pub(super) struct Database {
+pub(crate) struct Database {
     runtime: Runtime,
     server: Server,
     client: Client,
@@ -37,7 +37,7 @@ impl Database {
     ///
     /// # Errors
     /// When there are no binaries, or it does not start.
-    pub(super) fn start() -> Result<Self> {
+    pub(crate) fn start() -> Result<Self> {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let server = runtime.block_on(Server::start_with(&SETTINGS)).context("cannot start PostgreSQL")?;
         let client = runtime.block_on(server.connect())?;

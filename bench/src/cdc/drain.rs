@@ -13,7 +13,7 @@ use super::database::{Database, PUBLICATION};
 use super::relay::{Relay, Ways};
 use crate::children::{Child, OwnFolder};
 use crate::figures::Figures;
-use crate::suite::results::Side;
+use crate::runner::results::Side;
 
 /// The slot that a side drains.
 const SLOT: &str = "drain";
@@ -61,7 +61,7 @@ pub(super) fn to_nowhere(database: &Database, backlog: &Backlog) -> Result<Figur
 ///
 /// # Errors
 /// When something ends, or records stop coming.
-pub(super) fn to_consumer(database: &Database, ways: &Ways, side: Side, backlog: &Backlog) -> Result<Figures> {
+pub(crate) fn to_consumer(database: &Database, ways: &Ways, side: Side, backlog: &Backlog) -> Result<Figures> {
     backlog.slot(database, SLOT)?;
     let mut relay = Relay::start(ways, side, database, SLOT)?;
     let mut consumer = relay.consumer()?;

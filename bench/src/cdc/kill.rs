@@ -12,7 +12,7 @@ use super::relay::{Relay, Ways};
 use super::scale::Scale;
 use super::writers::Writers;
 use crate::figures::Figures;
-use crate::suite::results::Side;
+use crate::runner::results::Side;
 
 /// The load's name.
 pub(super) const NAME: &str = "kill -9 under load";

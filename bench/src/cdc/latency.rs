@@ -17,7 +17,7 @@ use crate::figures::Figures;
 use crate::latency::Latencies;
 use crate::load::Target;
 use crate::load::transactions::TransactionsLoad;
-use crate::suite::results::Side;
+use crate::runner::results::Side;
 
 /// Under which all rates are found.
 pub(super) const NAME: &str = "commit to consumer";

@@ -10,7 +10,7 @@ use super::consumer::Consumer;
 use super::database::Database;
 use super::relay::{Relay, Ways};
 use crate::figures::Figures;
-use crate::suite::results::Side;
+use crate::runner::results::Side;
 
 /// The load's name.
 pub(super) const NAME: &str = "start, idleness, restart of Postgres, standby";

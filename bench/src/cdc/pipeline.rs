@@ -3,26 +3,26 @@
 //!
 //! Each pipeline has its own PostgreSQL, so that its walsender never decodes the rows of another.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
+use super::TUNED_DEBEZIUM;
 use super::backlog::{self, KEYS, Shape, TOPIC};
 use super::database::Database;
 use super::kcat::Kcat;
 use super::relay::{Relay, Ways};
 use super::writers::Writers;
-use super::{Delivery, TUNED_DEBEZIUM};
 use crate::children::Paused;
 use crate::connection::Connection;
 use crate::figures::Figures;
 use crate::latency::Latencies;
 use crate::limits::settle;
 use crate::memory::with_peaks;
+use crate::runner::results::Side;
 use crate::server::{KAFKA_PAUSE_SETTING, Program};
-use crate::suite::results::Side;
 
 const SLOT: &str = "compare";
 /// Seconds of each steady load that are not measured, in which the clients connect and learn of the topic.
@@ -47,29 +47,25 @@ pub(crate) struct Pipeline {
 }
 
 impl Pipeline {
-    /// Starts pillion's connector and broker, each with these further settings. Unless they say otherwise, the
-    /// connector commits without a pause, as in `pillion run`.
-    pub(crate) fn pillion(
-        directory: &Path,
-        program: &Program,
-        delivery: Delivery,
-        connector_settings: &[(String, String)],
-        broker_settings: &[(String, String)],
-    ) -> Result<Self> {
-        let mut ways = Ways::new(directory.to_owned(), program.clone(), None, None, delivery)?;
-        ways.broker_settings = broker_settings.to_vec();
+    /// Starts pillion's broker, and its connector with these further settings. Unless they say otherwise, the connector
+    /// commits without a pause, as in `pillion run`.
+    pub(crate) fn pillion(ways: &Ways, connector_settings: &[(String, String)]) -> Result<Self> {
         let arguments = connector_settings.iter().map(|(name, value)| format!("--set={name}={value}"));
         let has_interval = connector_settings.iter().any(|(name, _)| name == "commit.interval.ms");
         let interval = (!has_interval).then(|| "--set=commit.interval.ms=0".to_owned());
-        Self::start(&ways, Side::Pillion, Database::start()?, arguments.chain(interval).collect())
+        Self::start(ways, Side::Pillion, Database::start()?, arguments.chain(interval).collect())
     }
 
     /// Starts Debezium and Apache Kafka, both of which may be paused.
     pub(crate) fn debezium(directory: &Path, kafka: &Program, debezium: &Path, is_tuned: bool) -> Result<Self> {
-        let (unused, debezium) = (Program::Pillion(PathBuf::new()), Some(debezium.to_owned()));
-        let mut ways = Ways::new(directory.to_owned(), unused, Some(kafka.clone()), debezium, Delivery::AtLeastOnce)?;
-        ways.debezium_settings = if is_tuned { &TUNED_DEBEZIUM } else { &[] };
-        ways.broker_settings = vec![(KAFKA_PAUSE_SETTING.0.to_owned(), KAFKA_PAUSE_SETTING.1.to_owned())];
+        let ways = Ways {
+            directory: directory.to_owned(),
+            kafka: Some(kafka.clone()),
+            debezium: Some(debezium.to_owned()),
+            debezium_settings: if is_tuned { &TUNED_DEBEZIUM } else { &[] },
+            broker_settings: vec![(KAFKA_PAUSE_SETTING.0.to_owned(), KAFKA_PAUSE_SETTING.1.to_owned())],
+            ..Ways::default()
+        };
         let database = Database::start()?;
         database.execute("ALTER SYSTEM SET wal_sender_timeout = 0")?;
         database.execute("SELECT pg_reload_conf()")?;
@@ -132,9 +128,7 @@ impl Pipeline {
         thread::sleep(CONNECT_TIME);
         let figures = self.measure(|_| {
             drop(walsender);
-            let mut figures = Figures::default();
-            figures.add("rows_per_s", consumer.rate(rows, Instant::now())?);
-            Ok(figures)
+            Ok(Figures::of("rows_per_s", consumer.rate(rows, Instant::now())?))
         })?;
         backlog.remove(&self.database)?;
         Ok(figures)

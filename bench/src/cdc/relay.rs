@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 
 use super::Delivery;
 use super::backlog::TOPIC;
@@ -12,55 +12,27 @@ use super::consumer::Consumer;
 use super::database::{Database, PUBLICATION};
 use crate::children::{Child, OwnFolder};
 use crate::process::Process;
+use crate::runner::results::Side;
 use crate::server::{Durability, Program, Server};
-use crate::suite::results::Side;
 use crate::tracing::Telemetry;
 
 /// How each side is started.
-#[derive(Debug, Clone)]
-pub(super) struct Ways {
-    directory: PathBuf,
-    pillion: PathBuf,
-    broker: Program,
-    kafka: Option<Program>,
-    debezium: Option<PathBuf>,
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Ways {
+    /// The parent directory of the brokers' data.
+    pub(crate) directory: PathBuf,
+    pub(crate) pillion: PathBuf,
+    pub(crate) kafka: Option<Program>,
+    pub(crate) debezium: Option<PathBuf>,
     /// Debezium's properties that differ from its defaults, as `KEY=VALUE`.
-    pub(super) debezium_settings: &'static [&'static str],
+    pub(crate) debezium_settings: &'static [&'static str],
     /// Settings of the broker that differ from its defaults.
-    pub(super) broker_settings: Vec<(String, String)>,
-    delivery: Delivery,
-    telemetry: Telemetry,
+    pub(crate) broker_settings: Vec<(String, String)>,
+    pub(crate) delivery: Delivery,
+    pub(crate) telemetry: Telemetry,
 }
 
 impl Ways {
-    /// `pillion` is our binary; brokers' data goes below `directory`.
-    pub(super) fn new(
-        directory: PathBuf,
-        pillion: Program,
-        kafka: Option<Program>,
-        debezium: Option<PathBuf>,
-        delivery: Delivery,
-    ) -> Result<Self> {
-        let Program::Pillion(binary) = &pillion else { bail!("the program is not a pillion binary") };
-        let telemetry = Telemetry::default();
-        Ok(Self {
-            directory,
-            pillion: binary.clone(),
-            broker: pillion,
-            kafka,
-            debezium,
-            debezium_settings: &[],
-            broker_settings: Vec::new(),
-            delivery,
-            telemetry,
-        })
-    }
-
-    /// From now on our programs trace like this.
-    pub(super) fn trace(&mut self, telemetry: Telemetry) {
-        self.telemetry = telemetry;
-    }
-
     /// The sides with a connector that can be started.
     pub(super) fn connectors(&self) -> Vec<Side> {
         let kafka = self.kafka.is_some();
@@ -68,10 +40,10 @@ impl Ways {
         sides.into_iter().filter_map(|(side, there)| there.then_some(side)).collect()
     }
 
-    fn broker(&self, side: Side) -> Result<&Program> {
+    fn broker(&self, side: Side) -> Result<Program> {
         match side {
-            Side::Pillion => Ok(&self.broker),
-            _ => self.kafka.as_ref().context("Apache Kafka is not configured"),
+            Side::Pillion => Ok(Program::Pillion(self.pillion.clone())),
+            _ => self.kafka.clone().context("Apache Kafka is not configured"),
         }
     }
 }

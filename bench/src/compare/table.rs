@@ -1,168 +1,89 @@
 //! The comparison's table: pillion's medians, those of a baseline, their ratio, and the value of every round.
 
-use std::fmt;
-
-use crate::figures::{Figures, number};
-use crate::latency::median;
-use crate::server::Durability::{self, Synced, Written};
-use crate::suite::table::aligned;
-
-const HEAD: [&str; 5] = ["measurement", "pillion", "compared with", "its result", "ratio"];
-
-/// Who was measured.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Subject {
-    /// The pillion binary with this index on the command line.
-    Pillion(usize),
-    TunedDebezium,
-    DefaultDebezium,
-    Kafka,
-}
-
-/// What was measured.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Load {
-    /// Commit to consumer at this many rows per second, on one partition. Pillion delivers exactly once.
-    Steady(u64),
-    /// The same at 1,000 rows per second, at least once.
-    AtLeastOnce,
-    /// The same at 1,000 rows per second, exactly once on 24 partitions.
-    Spread,
-    Drain,
-    Bulk(Durability),
-    Single,
-    Roundtrip,
-    Fetch,
-    Saga,
-}
+use super::{
+    AT_LEAST_ONCE, BULK_SYNCED, BULK_UNSYNCED, DRAIN, FAST, FETCH, ROUNDTRIP, SAGA, SINGLE, SLOW, SPREAD, STEADY,
+};
+use crate::figures::number;
+use crate::runner::results::{Results, Side};
+use crate::runner::table::{Figure, MISSING, Row, aligned, ratio, rows};
 
 /// The divisor of a row's ratio.
 #[derive(Debug, Clone, Copy)]
 enum Baseline {
-    /// A peer under the same load.
-    Peer(Subject),
-    /// The same binary under [`Load::AtLeastOnce`].
+    /// A peer under the same load, and its name.
+    Peer(Side, &'static str),
+    /// The same binary under [`AT_LEAST_ONCE`].
     AtLeastOnce,
     None,
 }
 
-/// A figure's name in [`Figures`], its label, and its unit.
-type Figure = (&'static str, &'static str, &'static str);
-
-const LATENCY: [Figure; 2] = [("latency_p50_us", ", p50", "µs"), ("latency_p99_us", ", p99", "µs")];
-const ROUNDTRIP: [Figure; 2] = [("way_p50_us", ", p50", "µs"), ("way_p99_us", ", p99", "µs")];
-const RECORDS: [Figure; 1] = [("records_per_s", "", "records/s")];
-const MEMORY: [Figure; 4] = [
-    ("connector_private_mb", ", connector's private memory", "MB"),
-    ("connector_peak_mb", ", connector's resident set", "MB"),
-    ("broker_private_mb", ", broker's private memory", "MB"),
-    ("broker_peak_mb", ", broker's resident set", "MB"),
+const LATENCY: [Figure<'_>; 2] = [("{}, p50", "latency_p50_us", "µs"), ("{}, p99", "latency_p99_us", "µs")];
+const RECORDS: [Figure<'_>; 1] = [("{}", "records_per_s", "records/s")];
+const MEMORY: [Figure<'_>; 4] = [
+    ("{}, connector's private memory", "connector_private_mb", "MB"),
+    ("{}, connector's resident set", "connector_peak_mb", "MB"),
+    ("{}, broker's private memory", "broker_private_mb", "MB"),
+    ("{}, broker's resident set", "broker_peak_mb", "MB"),
 ];
-const TUNED: Baseline = Baseline::Peer(Subject::TunedDebezium);
-const KAFKA: Baseline = Baseline::Peer(Subject::Kafka);
+const TUNED: Baseline = Baseline::Peer(Side::TunedDebezium, "tuned Debezium");
+const KAFKA: Baseline = Baseline::Peer(Side::Kafka, "Kafka");
 
-const LINES: [(Load, &[Figure], Baseline); 18] = [
-    (Load::Steady(1_000), &LATENCY, TUNED),
-    (Load::Steady(1_000), &LATENCY, Baseline::Peer(Subject::DefaultDebezium)),
-    (Load::Steady(1_000), &LATENCY, Baseline::AtLeastOnce),
-    (Load::Spread, &LATENCY, Baseline::AtLeastOnce),
-    (Load::Steady(100), &LATENCY, TUNED),
-    (Load::Steady(10_000), &LATENCY, TUNED),
-    (Load::Steady(10_000), &[("rows_per_s", ", rate reached", "rows/s")], TUNED),
-    (Load::Drain, &[("rows_per_s", "", "rows/s")], TUNED),
-    (Load::Bulk(Synced), &RECORDS, KAFKA),
-    (Load::Single, &RECORDS, KAFKA),
-    (Load::Roundtrip, &ROUNDTRIP, KAFKA),
-    (Load::Bulk(Written), &RECORDS, KAFKA),
-    (Load::Fetch, &[("mb_per_s", "", "MB/s")], KAFKA),
-    (Load::Saga, &[("orders_per_s", "", "orders/s")], Baseline::None),
-    (Load::Steady(1_000), &MEMORY, TUNED),
-    (Load::Drain, &MEMORY, TUNED),
-    (Load::Bulk(Synced), &MEMORY, KAFKA),
-    (Load::Bulk(Written), &MEMORY, KAFKA),
+const LINES: [(&str, &[Figure<'_>], Baseline); 18] = [
+    (STEADY.name, &LATENCY, TUNED),
+    (STEADY.name, &LATENCY, Baseline::Peer(Side::Debezium, "default Debezium")),
+    (STEADY.name, &LATENCY, Baseline::AtLeastOnce),
+    (SPREAD.name, &LATENCY, Baseline::AtLeastOnce),
+    (SLOW.name, &LATENCY, TUNED),
+    (FAST.name, &LATENCY, TUNED),
+    (FAST.name, &[("{}, rate reached", "rows_per_s", "rows/s")], TUNED),
+    (DRAIN.name, &[("{}", "rows_per_s", "rows/s")], TUNED),
+    (BULK_SYNCED, &RECORDS, KAFKA),
+    (SINGLE, &RECORDS, KAFKA),
+    (ROUNDTRIP, &[("{}, p50", "way_p50_us", "µs"), ("{}, p99", "way_p99_us", "µs")], KAFKA),
+    (BULK_UNSYNCED, &RECORDS, KAFKA),
+    (FETCH, &[("{}", "mb_per_s", "MB/s")], KAFKA),
+    (SAGA, &[("{}", "orders_per_s", "orders/s")], Baseline::None),
+    (STEADY.name, &MEMORY, TUNED),
+    (DRAIN.name, &MEMORY, TUNED),
+    (BULK_SYNCED, &MEMORY, KAFKA),
+    (BULK_UNSYNCED, &MEMORY, KAFKA),
 ];
 
-/// All measurements of a run, in the order in which they were taken.
-#[derive(Debug, Default)]
-pub(super) struct Table(Vec<(Subject, Load, Figures)>);
-
-impl Table {
-    /// Adds the figures of one round.
-    pub(super) fn add(&mut self, subject: Subject, load: Load, figures: Figures) {
-        self.0.push((subject, load, figures));
-    }
-
-    /// Renders as Markdown what was measured of so many pillion binaries, which are numbered if there are several.
-    pub(super) fn render(&self, binaries: usize) -> String {
-        let mut lines = Vec::new();
-        for (load, figures, baseline) in LINES {
-            for (&(figure, suffix, unit), binary) in
-                figures.iter().flat_map(|figure| (0..binaries).map(move |binary| (figure, binary)))
-            {
-                let pillion = Subject::Pillion(binary);
-                let Some((ours, cell)) = self.cell(pillion, load, figure, unit) else { continue };
+/// Renders the results of `binaries` pillion binaries, which are numbered if there are several.
+pub(super) fn render(results: &Results, binaries: usize) -> String {
+    let mut lines: Vec<[String; 5]> = Vec::new();
+    for (load, figures, baseline) in LINES {
+        for row in rows(load, figures) {
+            for index in 0..binaries {
+                let pillion = Side::Build(index);
+                let Some((ours, our_cell)) = cell(results, pillion, load, &row) else { continue };
+                let label = if binaries > 1 { format!("{} (#{})", row.label, index + 1) } else { row.label.clone() };
                 let (name, theirs) = match baseline {
-                    Baseline::Peer(peer) => (peer.name(), self.cell(peer, load, figure, unit)),
+                    Baseline::Peer(peer, name) => (name, cell(results, peer, load, &row)),
                     Baseline::AtLeastOnce => {
-                        ("at least once, 1 partition", self.cell(pillion, Load::AtLeastOnce, figure, unit))
+                        ("at least once, 1 partition", cell(results, pillion, AT_LEAST_ONCE.name, &row))
                     }
                     Baseline::None => ("", None),
                 };
-                let label =
-                    if binaries > 1 { format!("{load}{suffix} (#{})", binary + 1) } else { format!("{load}{suffix}") };
-                match theirs {
-                    Some((theirs, its_cell)) => {
-                        lines.push([label, cell, name.to_owned(), its_cell, format!("{}×", number(ours / theirs))]);
-                    }
-                    // A figure with several baselines is not repeated for those that were not measured.
-                    None if lines.iter().any(|line| line[0] == label) => {}
-                    None => lines.push([label, cell, "–".to_owned(), "–".to_owned(), "–".to_owned()]),
+                // A figure is shown once for each measured baseline, or once without any.
+                if let Some((theirs, their_cell)) = theirs {
+                    lines.retain(|line| line[0] != label || line[2] != MISSING);
+                    lines.push([label, our_cell, name.to_owned(), their_cell, ratio(Some(ours), Some(theirs))]);
+                } else if lines.iter().all(|line| line[0] != label) {
+                    lines.push([label, our_cell, MISSING.to_owned(), MISSING.to_owned(), MISSING.to_owned()]);
                 }
             }
         }
-        let compared: Vec<String> = lines.iter().filter(|line| line[2] != "–").map(|line| line[0].clone()).collect();
-        lines.retain(|line| line[2] != "–" || !compared.contains(&line[0]));
-        aligned(&HEAD.map(str::to_owned), &lines)
     }
-
-    /// The median of a figure, and its text with the value of each round.
-    fn cell(&self, subject: Subject, load: Load, figure: &str, unit: &str) -> Option<(f64, String)> {
-        let rounds = self.0.iter().filter(|entry| (entry.0, entry.1) == (subject, load));
-        let values: Vec<f64> = rounds.filter_map(|(_, _, figures)| figures.get(figure)).collect();
-        let median = median(&values)?;
-        let each: Vec<String> = values.iter().copied().map(number).collect();
-        let spread = if each.len() > 1 { format!(" ({})", each.join("; ")) } else { String::new() };
-        Some((median, format!("{} {unit}{spread}", number(median))))
-    }
+    aligned(&["measurement", "pillion", "compared with", "its result", "ratio"], &lines)
 }
 
-impl fmt::Display for Load {
-    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.write_str(match self {
-            Self::Steady(rate) => return write!(formatter, "commit to consumer, {} rows/s", number(*rate as f64)),
-            Self::AtLeastOnce => "commit to consumer, 1,000 rows/s, at least once",
-            Self::Spread => "commit to consumer, 1,000 rows/s, 24 partitions",
-            Self::Drain => "backlog of one-row transactions",
-            Self::Bulk(Synced) => "bulk produce, synced",
-            Self::Bulk(Written) => "bulk produce, unsynced",
-            Self::Single => "single records on 8 connections, synced",
-            Self::Roundtrip => "producer to consumer, synced",
-            Self::Fetch => "fetch, unsynced",
-            Self::Saga => "saga",
-        })
-    }
-}
-
-impl Subject {
-    /// Its name in the table.
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::Pillion(_) => "pillion",
-            Self::TunedDebezium => "tuned Debezium",
-            Self::DefaultDebezium => "default Debezium",
-            Self::Kafka => "Kafka",
-        }
-    }
+/// The median of a row's figure, and its text with the value of each round.
+fn cell(results: &Results, side: Side, load: &str, row: &Row) -> Option<(f64, String)> {
+    let median = results.median(side, load, row.figure)?;
+    let rounds: Vec<String> = results.values(side, load, row.figure).into_iter().map(number).collect();
+    let spread = if rounds.len() > 1 { format!(" ({})", rounds.join("; ")) } else { String::new() };
+    Some((median, format!("{} {}{spread}", number(median), row.unit)))
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use super::sink::Sink;
+use crate::runner::table::Column;
 
 /// How much is traced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -26,13 +27,19 @@ impl Mode {
         modes
     }
 
-    /// Its name in tables.
-    pub(super) fn name(self) -> &'static str {
-        match self {
-            Self::Off => "off",
-            Self::OneInHundred => "1 %",
-            Self::All => "100 %",
-        }
+    /// Its column in the table.
+    pub(super) const fn column(self) -> Column {
+        let (heading, load_suffix) = match self {
+            Self::Off => ("off", ", tracing off"),
+            Self::OneInHundred => ("1 %", ", tracing 1 %"),
+            Self::All => ("100 %", ", tracing 100 %"),
+        };
+        Column { heading, load_suffix, ..Column::PILLION }
+    }
+
+    /// The name in the results of a load in this mode.
+    pub(super) fn load(self, load: &str) -> String {
+        format!("{load}{}", self.column().load_suffix)
     }
 
     /// One record in so many carries a sampled context. With tracing off it makes no difference.

@@ -14,7 +14,7 @@ use crate::cdc::database::Database;
 use crate::cdc::relay::{Relay, Ways};
 use crate::figures::Figures;
 use crate::memory::with_peaks;
-use crate::suite::results::Side;
+use crate::runner::results::Side;
 
 const SLOT: &str = "capture";
 const TOPIC_PREFIX: &str = "bench";

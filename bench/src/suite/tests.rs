@@ -1,8 +1,6 @@
 use std::collections::BTreeSet;
 
-use super::super::names::KIB;
-use super::super::phase::Phase;
-use super::super::plan::Plan;
+use super::plan::{KIB, fetch, produce};
 use super::*;
 
 #[test]
