@@ -32,6 +32,7 @@ pub struct Pillion {
     directory: Option<PathBuf>,
     input: Vec<u8>,
     is_server: bool,
+    bootstrap: Option<String>,
     listen: Option<String>,
     data: Option<PathBuf>,
 }
@@ -50,7 +51,10 @@ impl Pillion {
     /// A `broker` or `run` command line with its own loopback ports and a temporary data directory. It ignores how full
     /// the machine's disk is.
     pub fn server(line: &str) -> Self {
-        Self { is_server: true, ..Self::new(line) }.set(["ui.listen=127.0.0.1:0", "log.min.free.bytes=0"])
+        // The defaults come first, so that the caller's settings take precedence.
+        let (command, flags) = line.split_once(' ').unwrap_or((line, ""));
+        let server = Self { is_server: true, ..Self::new(command) };
+        server.set(["ui.listen=127.0.0.1:0", "log.min.free.bytes=0"]).args(flags.split_whitespace())
     }
 
     /// `pillion cdc` from a database URL to a broker, with its console on a free port.
@@ -117,6 +121,7 @@ impl Pillion {
             command.env_clear();
         }
         command.args(&self.arguments).envs(self.variables.iter().cloned());
+        command.args(self.bootstrap.iter().flat_map(|address| ["--bootstrap", address]));
         if self.is_server {
             command.args(["--listen", self.listen.as_deref().unwrap_or("127.0.0.1:0")]);
             command.arg("--data-dir").arg(self.data.as_ref().context("the server has no data directory")?);
@@ -212,7 +217,11 @@ impl Running {
 
     /// Returns a client command line, such as `topic list`, for this broker.
     pub fn cli(&self, line: &str) -> Pillion {
-        Pillion { binary: self.command.binary.clone(), ..Pillion::new(line) }.args(["--bootstrap", self.address()])
+        Pillion {
+            binary: self.command.binary.clone(),
+            bootstrap: Some(self.address().to_owned()),
+            ..Pillion::new(line)
+        }
     }
 
     /// Sends a GET request to the web console.

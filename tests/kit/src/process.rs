@@ -33,12 +33,8 @@ impl Process {
     /// The threads' clocks count nanoseconds but omit threads that have ended. The process's clock includes those, in
     /// ticks. The larger of the two is the better value.
     pub fn cpu_time(self) -> Result<Duration> {
-        let mut of_threads = Duration::ZERO;
-        for thread in fs::read_dir(format!("/proc/{}/task", self.0))? {
-            // A thread may end while the directory is read.
-            let text = fs::read_to_string(thread?.path().join("schedstat")).unwrap_or_default();
-            of_threads += Duration::from_nanos(field(&text, "").unwrap_or(0));
-        }
+        let of_threads =
+            Duration::from_nanos(self.of_threads("schedstat").filter_map(|text| field(&text, "").ok()).sum());
         Ok(self.ticks(2)?.max(of_threads))
     }
 
@@ -50,10 +46,13 @@ impl Process {
 
     /// Returns the children of all its threads.
     pub fn children(self) -> Vec<Self> {
-        let threads = fs::read_dir(format!("/proc/{}/task", self.0)).into_iter().flatten().flatten();
-        let ids: String =
-            threads.filter_map(|thread| fs::read_to_string(thread.path().join("children")).ok()).collect();
+        let ids: String = self.of_threads("children").collect();
         ids.split_whitespace().filter_map(|id| id.parse().ok()).map(Self).collect()
+    }
+
+    /// Returns whether SIGSTOP has reached all its threads. Sending the signal does not wait for that.
+    pub fn is_stopped(self) -> bool {
+        self.of_threads("status").all(|status| status.contains("\nState:\tT"))
     }
 
     /// Returns its resident memory. The roll-up is exact, whereas the counters in `status` lag.
@@ -92,6 +91,12 @@ impl Process {
         fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))
     }
 
+    /// Reads this file of each thread, and skips threads that end meanwhile.
+    fn of_threads(self, name: &str) -> impl Iterator<Item = String> {
+        let threads = fs::read_dir(format!("/proc/{}/task", self.0)).into_iter().flatten().flatten();
+        threads.filter_map(move |thread| fs::read_to_string(thread.path().join(name)).ok())
+    }
+
     fn bytes(self, file: &str, name: &str) -> Result<u64> {
         kilobytes(&self.read(file)?, name)
     }
@@ -115,3 +120,6 @@ pub(crate) fn field(text: &str, name: &str) -> Result<u64> {
     let value = text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next()?.parse().ok());
     value.with_context(|| format!("the kernel does not report {name}"))
 }
+
+#[cfg(test)]
+mod tests;
