@@ -1,7 +1,7 @@
 //! Two connectors on one slot, one of them a standby; whichever ends is started again, as a supervisor would.
 
 use anyhow::Result;
-use pillion_tests::program::{self, Program};
+use pillion_test_kit::{Pillion, Program};
 use rustix::process::Signal;
 
 /// Partitions of the events' topic.
@@ -84,8 +84,5 @@ impl Connectors {
 }
 
 fn start(postgres: &str, bootstrap: &str) -> Result<Program> {
-    let mut command = program::command("pillion")?;
-    command.args(["cdc", "--postgres", postgres, "--bootstrap", bootstrap]);
-    command.arg("--set").arg(format!("topic.creation.default.partitions={PARTITIONS}"));
-    Program::start_silent("pillion cdc", command)
+    Pillion::connector(postgres, bootstrap).set([format!("topic.creation.default.partitions={PARTITIONS}")]).spawn()
 }

@@ -4,10 +4,10 @@ use std::fmt;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use pillion_test_kit::Pillion;
 use pillion_test_postgres::Server;
 use pillion_tests::cluster::{Cluster, Kind};
 use pillion_tests::ledger::Breach;
-use pillion_tests::program;
 use pillion_tests::proxy::Proxy;
 use pillion_tests::reader::Reader;
 use pillion_tests::writers::Writers;
@@ -109,9 +109,7 @@ impl Scene {
         let url = postgres.url();
         let address = url.split(['@', '/']).find(|part| part.starts_with("127.")).context("Postgres has an address")?;
         let postgres_proxy = Proxy::raw(address.parse()?).await?;
-        let init =
-            program::command("pillion")?.args(["outbox", "init", "--apply", "--postgres", &url]).output().await?;
-        ensure!(init.status.success(), "outbox init: {}", String::from_utf8_lossy(&init.stderr));
+        Pillion::new("outbox init --apply --postgres").arg(&url).succeed().await?;
         let cluster = Cluster::start(kind).await?;
         let behind = url.replace(address, &postgres_proxy.address().to_string());
         let connectors = Connectors::start(behind, cluster.proxy.address().to_string())?;

@@ -2,20 +2,15 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
+use pillion_test_kit::{Kafka, Program, program, wait_for};
 use pillion_test_postgres::HeldPort;
 use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio::process::Command;
 
-use crate::program::{self, Program};
 use crate::proxy::Proxy;
-use crate::waiting::wait_for;
-
-/// Any cluster id will do.
-const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qk";
 
 /// Which broker.
 #[derive(Debug, Clone)]
@@ -34,11 +29,11 @@ impl Kind {
     /// # Errors
     /// When none is left.
     pub fn from_environment() -> Result<Vec<Self>> {
-        let set = |name| std::env::var(name).ok().filter(|value| !value.is_empty());
-        let kafka = set("KAFKA_HOME")
-            .map(|home| Self::KafkaHome(home.into()))
-            .or_else(|| set("KAFKA_CLASSPATH").map(Self::KafkaClasspath));
-        let only = set("ONLY").unwrap_or_default();
+        let kafka = Kafka::from_environment()?.map(|kafka| match kafka {
+            Kafka::Home(home) => Self::KafkaHome(home),
+            Kafka::Classpath(classpath) => Self::KafkaClasspath(classpath),
+        });
+        let only = std::env::var("ONLY").unwrap_or_default();
         let kinds: Vec<_> = [Some(Self::Pillion), kafka].into_iter().flatten().collect();
         let wanted: Vec<_> = kinds.into_iter().filter(|kind| kind.name().contains(&only)).collect();
         ensure!(!wanted.is_empty(), "no broker is left: ONLY={only}");
@@ -67,9 +62,8 @@ impl Kind {
 pub struct Cluster {
     kind: Kind,
     folder: TempDir,
-    address: SocketAddr,
-    behind: SocketAddr,
-    _ports: [HeldPort; 3],
+    /// The readers' listener, the listener that the proxy forwards to, and Kafka's controller.
+    ports: [HeldPort; 3],
     /// What connectors are told to come through.
     pub proxy: Proxy,
     program: Program,
@@ -83,21 +77,9 @@ impl Cluster {
     pub async fn start(kind: &Kind) -> Result<Self> {
         let folder = tempfile::tempdir()?;
         let ports = [HeldPort::any()?, HeldPort::any()?, HeldPort::any()?];
-        let [address, behind, controller] = ports.each_ref().map(HeldPort::address);
-        let proxy = Proxy::kafka(behind).await?;
-        if !matches!(kind, Kind::Pillion) {
-            std::fs::write(
-                folder.path().join("server.properties"),
-                properties(&folder, [address, behind, controller], &proxy),
-            )?;
-            std::fs::write(folder.path().join("log4j2.properties"), LOGGING)?;
-            let mut format = kafka(kind, folder.path(), "kafka-storage.sh", "kafka.tools.StorageTool")?;
-            format.args(["format", "-t", CLUSTER_ID, "-c"]).arg(folder.path().join("server.properties"));
-            let output = format.output().await?;
-            ensure!(output.status.success(), "Kafka's storage tool: {}", String::from_utf8_lossy(&output.stderr));
-        }
-        let program = launch(kind, folder.path(), [address, behind], &proxy)?;
-        let cluster = Self { kind: kind.clone(), folder, address, behind, _ports: ports, proxy, program };
+        let proxy = Proxy::kafka(ports[1].address()).await?;
+        let program = launch(kind, folder.path(), &ports, &proxy)?;
+        let cluster = Self { kind: kind.clone(), folder, ports, proxy, program };
         cluster.wait().await?;
         Ok(cluster)
     }
@@ -105,7 +87,7 @@ impl Cluster {
     /// Where readers reach it.
     #[must_use]
     pub fn address(&self) -> String {
-        self.address.to_string()
+        self.ports[0].address().to_string()
     }
 
     /// SIGKILL.
@@ -121,7 +103,7 @@ impl Cluster {
     /// # Errors
     /// When it does not answer.
     pub async fn restart(&mut self) -> Result<()> {
-        self.program = launch(&self.kind, self.folder.path(), [self.address, self.behind], &self.proxy)?;
+        self.program = launch(&self.kind, self.folder.path(), &self.ports, &self.proxy)?;
         self.wait().await
     }
 
@@ -141,20 +123,40 @@ impl Cluster {
 
     async fn wait(&self) -> Result<()> {
         let answers = wait_for("the broker to answer", || async {
-            Ok(tokio::net::TcpStream::connect(self.behind).await.ok().map(drop))
+            Ok(tokio::net::TcpStream::connect(self.ports[1].address()).await.ok().map(drop))
         });
         answers.await.with_context(|| self.log())
     }
 }
 
-fn launch(kind: &Kind, folder: &Path, [address, behind]: [SocketAddr; 2], proxy: &Proxy) -> Result<Program> {
-    let command = if let Kind::Pillion = kind {
-        pillion_command(program::command("pillion")?, &folder.join("data"), &address.to_string(), behind, proxy)
-    } else {
-        let mut command = kafka(kind, folder, "kafka-server-start.sh", "kafka.Kafka")?;
-        command.arg(folder.join("server.properties"));
-        command
+fn launch(kind: &Kind, folder: &Path, ports: &[HeldPort; 3], proxy: &Proxy) -> Result<Program> {
+    let [address, behind, controller] = ports.each_ref().map(HeldPort::address);
+    let kafka = match kind {
+        Kind::Pillion => {
+            let command = pillion_command(
+                program::command("pillion")?,
+                &folder.join("data"),
+                &address.to_string(),
+                behind,
+                proxy,
+            );
+            return Program::start_silent("the broker", command);
+        }
+        Kind::KafkaHome(home) => Kafka::Home(home.clone()),
+        Kind::KafkaClasspath(classpath) => Kafka::Classpath(classpath.clone()),
     };
+    let settings = format!(
+        "listeners=PLAINTEXT://{address},PROXIED://{behind},CONTROLLER://{controller}
+advertised.listeners=PLAINTEXT://{address},PROXIED://{}
+listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,PROXIED:PLAINTEXT
+num.partitions=2
+offsets.topic.num.partitions=1
+transaction.state.log.num.partitions=3",
+        proxy.address()
+    );
+    let mut command =
+        Command::from(kafka.command(folder, [address, controller], &settings, &["-Xmx512m", "-XX:+UseSerialGC"])?);
+    command.env("KAFKA_HEAP_OPTS", "-Xmx512m").kill_on_drop(true);
     Program::start_silent("the broker", command)
 }
 
@@ -164,55 +166,6 @@ pub fn pillion_command(mut command: Command, data: &Path, listen: &str, behind: 
     command.arg("broker").arg("--data-dir").arg(data).args(["--listen", listen]);
     command.arg("--listener").arg(format!("PROXIED://{behind}={}", proxy.address()));
     // What else is on the machine's disk is no part of a test.
-    command.args(["--set", "log.min.free.bytes=0"]);
+    command.args(["--set=log.min.free.bytes=0", "--set=ui.listen=127.0.0.1:0"]);
     command
 }
-
-/// One of Kafka's programs. The script ends in `exec`: its process becomes the broker.
-fn kafka(kind: &Kind, folder: &Path, script: &str, class: &str) -> Result<Command> {
-    let mut command = match kind {
-        Kind::Pillion => anyhow::bail!("not Kafka"),
-        Kind::KafkaHome(home) => Command::new(home.join("bin").join(script)),
-        Kind::KafkaClasspath(classpath) => {
-            let mut command = Command::new("java");
-            let logging = folder.join("log4j2.properties");
-            command.args(["-Xmx512m", "-XX:+UseSerialGC"]);
-            command.arg(format!("-Dlog4j2.configurationFile={}", logging.display()));
-            command.args(["-cp", classpath, class]);
-            command
-        }
-    };
-    command.env("LOG_DIR", folder).env("KAFKA_HEAP_OPTS", "-Xmx512m").stdin(Stdio::null()).kill_on_drop(true);
-    Ok(command)
-}
-
-fn properties(folder: &TempDir, [address, behind, controller]: [SocketAddr; 3], proxy: &Proxy) -> String {
-    let (data, proxied) = (folder.path().join("data"), proxy.address());
-    format!(
-        "process.roles=broker,controller
-node.id=1
-controller.quorum.voters=1@{controller}
-listeners=PLAINTEXT://{address},PROXIED://{behind},CONTROLLER://{controller}
-advertised.listeners=PLAINTEXT://{address},PROXIED://{proxied}
-controller.listener.names=CONTROLLER
-listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,PROXIED:PLAINTEXT
-inter.broker.listener.name=PLAINTEXT
-log.dirs={}
-num.partitions=2
-offsets.topic.replication.factor=1
-offsets.topic.num.partitions=1
-transaction.state.log.replication.factor=1
-transaction.state.log.num.partitions=3
-transaction.state.log.min.isr=1
-",
-        data.display()
-    )
-}
-
-const LOGGING: &str = "appender.console.type = Console
-appender.console.name = console
-appender.console.layout.type = PatternLayout
-appender.console.layout.pattern = [%d] %p %m (%c)%n
-rootLogger.level = WARN
-rootLogger.appenderRef.console.ref = console
-";

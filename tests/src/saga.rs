@@ -4,15 +4,14 @@
 use std::collections::HashMap;
 
 use anyhow::{Context, Result, ensure};
+use pillion_test_kit::postgres::until_streaming;
+use pillion_test_kit::{Pillion, Running, http, succeed, wait_for};
 use pillion_test_postgres::Server;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio_postgres::{Client, NoTls};
+use tokio_postgres::Client;
 
 use crate::program::{self, Program};
-use crate::waiting::wait_for;
 
 /// Services with a database of their own, and thus an outbox.
 pub const WITH_STATE: [&str; 3] = ["order", "payment", "inventory"];
@@ -37,9 +36,8 @@ pub struct Saga {
     /// The one server with every service's database.
     pub postgres: Server,
     options: SagaOptions,
+    pillion: Running,
     data: TempDir,
-    broker: String,
-    pillion: Program,
     services: HashMap<&'static str, Program>,
 }
 
@@ -55,12 +53,10 @@ impl Saga {
         }
         let data = tempfile::tempdir()?;
         for service in WITH_STATE {
-            let migrated = command(&postgres, &options, "", data.path(), service)?.arg("--migrate").output().await?;
-            ensure!(migrated.status.success(), "{service}: {}", String::from_utf8_lossy(&migrated.stderr));
+            succeed(command(&postgres, &options, "", data.path(), service)?.arg("--migrate")).await?;
         }
         let pillion = start_pillion(&postgres, &options, data.path()).await?;
-        let broker = pillion.first_line().to_owned();
-        let mut saga = Self { postgres, options, data, broker, pillion, services: HashMap::new() };
+        let mut saga = Self { postgres, options, pillion, data, services: HashMap::new() };
         for service in SERVICES {
             saga.start_service(service).await?;
         }
@@ -70,7 +66,7 @@ impl Saga {
     /// `host:port` of the broker.
     #[must_use]
     pub fn broker(&self) -> &str {
-        &self.broker
+        self.pillion.address()
     }
 
     /// Where the mailer's mails are.
@@ -110,9 +106,7 @@ impl Saga {
     /// # Errors
     /// When Postgres refuses.
     pub async fn database(&self, service: &str) -> Result<Client> {
-        let (client, connection) = tokio_postgres::connect(&database_url(&self.postgres, service), NoTls).await?;
-        tokio::spawn(connection);
-        Ok(client)
+        self.postgres.connect_to(&database(service)).await
     }
 
     /// Starts a service that is not running.
@@ -120,7 +114,7 @@ impl Saga {
     /// # Errors
     /// When it does not start, with its log.
     pub async fn start_service(&mut self, service: &'static str) -> Result<()> {
-        let command = command(&self.postgres, &self.options, &self.broker, self.data.path(), service)?;
+        let command = command(&self.postgres, &self.options, self.broker(), self.data.path(), service)?;
         self.services.insert(service, Program::start(service, command).await?);
         Ok(())
     }
@@ -152,21 +146,9 @@ impl Saga {
         headers: &[&str],
         body: Option<&Value>,
     ) -> Result<(u16, Value)> {
-        let address = self.services.get(service).context("the service runs")?.first_line();
-        let body = body.map(Value::to_string).unwrap_or_default();
-        let headers: String = headers.iter().map(|header| format!("{header}\r\n")).collect();
-        let request = format!(
-            "{method_and_path} HTTP/1.1\r\nhost: {service}\r\ncontent-type: application/json\r\n{headers}\
-             content-length: {}\r\nconnection: close\r\n\r\n{body}",
-            body.len()
-        );
-        let mut stream = TcpStream::connect(address).await?;
-        stream.write_all(request.as_bytes()).await?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer).await?;
-        let (head, body) = answer.split_once("\r\n\r\n").context("an answer has a body")?;
-        let status = head.split(' ').nth(1).context("an answer has a status")?.parse()?;
-        Ok((status, serde_json::from_str(body).unwrap_or(Value::Null)))
+        let (method, path) = method_and_path.split_once(' ').context("a method and a path")?;
+        let response = http::request(self.address(service)?, method, path, headers, body).await?;
+        Ok((response.status, response.body))
     }
 
     /// Places an order of one; answers its id.
@@ -245,29 +227,18 @@ fn command(
 }
 
 /// Broker and a connector for each database, in one process.
-async fn start_pillion(postgres: &Server, options: &SagaOptions, data: &std::path::Path) -> Result<Program> {
+async fn start_pillion(postgres: &Server, options: &SagaOptions, data: &std::path::Path) -> Result<Running> {
     let mut text = "auto.init = true\n\"num.partitions\" = 3\n".to_owned();
     for service in WITH_STATE {
         text += &format!("[connector.{service}]\n\"postgres.url\" = \"{}\"\n", database_url(postgres, service));
     }
     let file = data.join("pillion.toml");
     std::fs::write(&file, text)?;
-    let mut command = program::command("pillion")?;
-    command.arg("run").arg("--config").arg(&file);
-    command.arg("--data-dir").arg(data.join("broker")).args(["--listen", "127.0.0.1:0"]);
-    // What else is on the machine's disk is no part of a test.
-    command.args(["--set", "log.min.free.bytes=0"]);
+    let mut run = Pillion::server("run --config").arg(&file);
     if let Some(endpoint) = &options.otlp_endpoint {
-        command.env("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint).env("OTEL_BSP_SCHEDULE_DELAY", "100");
+        run = run.envs([("OTEL_EXPORTER_OTLP_ENDPOINT", endpoint.as_str()), ("OTEL_BSP_SCHEDULE_DELAY", "100")]);
     }
-    let pillion = Program::start("pillion run", command).await?;
-    // Only what is committed after its slot was made is published.
-    let client = postgres.connect().await?;
-    let slots = "SELECT count(*) FROM pg_replication_slots WHERE active AND NOT temporary";
-    let all_active = wait_for("the connectors to stream", || async {
-        let active: i64 = client.query_one(slots, &[]).await?.get(0);
-        Ok((usize::try_from(active)? == WITH_STATE.len()).then_some(()))
-    });
-    all_active.await.with_context(|| pillion.log())?;
+    let pillion = run.start().await?;
+    until_streaming(&postgres.connect().await?, WITH_STATE.len()).await.with_context(|| pillion.log())?;
     Ok(pillion)
 }

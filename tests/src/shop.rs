@@ -4,11 +4,12 @@
 //! All services share one Postgres, in a schema each: the outbox of every one is published by one connector.
 
 use std::collections::BTreeMap;
-use std::net::TcpListener;
 use std::process::Output;
 
 use anyhow::{Context, Result};
-use pillion_test_postgres::Server;
+use pillion_test_kit::postgres::until_streaming;
+use pillion_test_kit::{Pillion, succeed};
+use pillion_test_postgres::{HeldPort, Server};
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
@@ -16,7 +17,6 @@ use tokio::process::Command;
 
 use crate::http::{Answer, request};
 use crate::program::{self, Program};
-use crate::waiting::wait_for;
 
 /// Services and their schemas; the mailer and the storefront have no tables.
 const SERVICES: [(&str, &str); 8] = [
@@ -44,7 +44,7 @@ pub struct Shop {
     pub postgres: Server,
     broker_data: TempDir,
     /// `host:port` of each program that listens, for as long as the shop lives.
-    addresses: BTreeMap<&'static str, String>,
+    addresses: BTreeMap<&'static str, (String, HeldPort)>,
     environment: Vec<(String, String)>,
     programs: BTreeMap<&'static str, Program>,
 }
@@ -57,17 +57,18 @@ impl Shop {
     pub async fn open(environment: &[(&str, &str)]) -> Result<Shop> {
         let environment = environment.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
         let names = SERVICES.iter().map(|(name, _)| *name).chain([BROKER]);
-        let addresses = free_addresses(names)?;
+        let addresses = names
+            .map(|name| HeldPort::any().map(|port| (name, (port.address().to_string(), port))))
+            .collect::<Result<_, _>>()?;
         let postgres = Server::start_with(&["max_connections=200"]).await?;
         let broker_data = tempfile::tempdir()?;
         let mut shop = Shop { postgres, broker_data, addresses, environment, programs: BTreeMap::new() };
         for (name, _) in SERVICES.iter().filter(|(_, schema)| !schema.is_empty()) {
-            let migrated = shop.run(name, &["--migrate"]).await?;
-            anyhow::ensure!(migrated.status.success(), "{name}: {}", String::from_utf8_lossy(&migrated.stderr));
+            succeed(shop.command(name)?.arg("--migrate")).await?;
         }
         shop.start(BROKER).await?;
         shop.start(CONNECTOR).await?;
-        shop.wait_for_stream().await?;
+        until_streaming(&shop.postgres.connect().await?, 1).await.with_context(|| shop.log())?;
         for (name, _) in SERVICES {
             shop.start(name).await?;
         }
@@ -85,8 +86,8 @@ impl Shop {
     /// When it does not start.
     pub async fn start(&mut self, name: &'static str) -> Result<()> {
         let program = match name {
-            CONNECTOR => Program::start_silent("pillion cdc", self.connector()?)?,
-            BROKER => Program::start("pillion broker", self.broker()?).await?,
+            CONNECTOR => self.connector().spawn()?,
+            BROKER => Program::start("pillion broker", self.broker().command()?).await?,
             service => Program::start(service, self.command(service)?).await?,
         };
         self.programs.insert(name, program);
@@ -120,7 +121,7 @@ impl Shop {
     /// `host:port` of the broker or of a service.
     #[must_use]
     pub fn address(&self, name: &str) -> &str {
-        self.addresses.get(name).map_or("", String::as_str)
+        self.addresses.get(name).map_or("", |(address, _)| address)
     }
 
     /// The end of what everybody logged.
@@ -174,54 +175,14 @@ impl Shop {
         Ok(command)
     }
 
-    fn broker(&self) -> Result<Command> {
-        let mut command = program::command("pillion")?;
-        command.arg("broker").arg("--data-dir").arg(self.broker_data.path()).args(["--listen", self.address(BROKER)]);
-        // What else is on the machine's disk is no part of a test.
-        for setting in ["log.min.free.bytes=0", "num.partitions=3", "group.min.session.timeout.ms=500"] {
-            command.args(["--set", setting]);
-        }
-        command.envs(self.environment.iter().map(|(name, value)| (name, value)));
-        Ok(command)
+    fn broker(&self) -> Pillion {
+        let broker = Pillion::server("broker").listen(self.address(BROKER)).data(&self.broker_data);
+        broker.set(["num.partitions=3", "group.min.session.timeout.ms=500"]).envs(self.environment.clone())
     }
 
-    fn connector(&self) -> Result<Command> {
-        let mut command = program::command("pillion")?;
-        command.args(["cdc", "--auto-init", "--postgres", &self.postgres.url(), "--bootstrap", self.address(BROKER)]);
-        for schema in WITH_OUTBOX {
-            command.args(["--table", &format!("{schema}.outbox")]);
-        }
-        command.args(["--set", "topic.creation.default.partitions=3"]);
-        command.envs(self.environment.iter().map(|(name, value)| (name, value)));
-        Ok(command)
+    fn connector(&self) -> Pillion {
+        let connector = Pillion::connector(&self.postgres.url(), self.address(BROKER)).arg("--auto-init");
+        let connector = connector.args(WITH_OUTBOX.map(|schema| format!("--table={schema}.outbox")));
+        connector.set(["topic.creation.default.partitions=3"]).envs(self.environment.clone())
     }
-
-    /// Only what is committed after the slot was made is published.
-    async fn wait_for_stream(&self) -> Result<()> {
-        let client = self.postgres.connect().await?;
-        wait_for("the connector to stream", || async {
-            Ok(client
-                .query_opt("SELECT FROM pg_replication_slots WHERE active AND NOT temporary", &[])
-                .await?
-                .map(drop))
-        })
-        .await
-        .with_context(|| self.log())
-    }
-}
-
-/// Below the ports that systems give to outgoing connections: one of those would be in the way of a restart.
-const PORTS: std::ops::Range<u16> = 12_000..32_000;
-
-/// A port for each, which nobody else has at the moment.
-fn free_addresses(names: impl Iterator<Item = &'static str>) -> Result<BTreeMap<&'static str, String>> {
-    let mut held = Vec::new();
-    let mut addresses = BTreeMap::new();
-    for name in names {
-        let free = std::iter::repeat_with(|| TcpListener::bind(("127.0.0.1", rand::random_range(PORTS))));
-        let listener = free.take(1_000).find_map(Result::ok).context("no port is free")?;
-        addresses.insert(name, listener.local_addr()?.to_string());
-        held.push(listener);
-    }
-    Ok(addresses)
 }

@@ -8,12 +8,13 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use pillion_test_kit::postgres::connect;
+use pillion_test_kit::wait_for;
 use tokio::task::JoinSet;
-use tokio_postgres::{Client, NoTls};
+use tokio_postgres::Client;
 use uuid::Uuid;
 
 use crate::ledger::Event;
-use crate::waiting::wait_for;
 
 /// Rows of one transaction at most; most have one.
 const TRANSACTION_ROWS_MAX: usize = 20;
@@ -104,12 +105,6 @@ pub async fn rows(client: &Client) -> Result<HashSet<Event>> {
     let all = "SELECT id::text, aggregateid, (payload->>'number')::bigint FROM outbox";
     let rows = client.query(all, &[]).await?;
     Ok(rows.iter().map(|row| Event { id: row.get(0), key: row.get(1), number: row.get(2) }).collect())
-}
-
-async fn connect(url: &str) -> Result<Client> {
-    let (client, connection) = tokio_postgres::connect(url, NoTls).await?;
-    tokio::spawn(connection);
-    Ok(client)
 }
 
 /// Writes until told to stop or refused. Numbers are never used again, whether or not a row came of them.

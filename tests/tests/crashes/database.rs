@@ -1,12 +1,10 @@
 //! Postgres is killed, goes back in time, or begins another timeline.
 
-use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
+use pillion_test_kit::{PATIENCE, succeed, tool, wait_for};
 use pillion_tests::ledger::Breach;
-use pillion_tests::waiting::{PATIENCE, wait_for};
 use pillion_tests::writers::Writers;
 
 use crate::scene::Scene;
@@ -66,7 +64,7 @@ async fn a_database_that_lacks_what_was_published_halts_the_connector_until_told
     scene.postgres.kill()?;
     let data = scene.postgres.data();
     let backup = data.with_extension("backup");
-    copy(&data, &backup)?;
+    succeed(tool("cp").arg("-a").arg(&data).arg(&backup)).await?;
     scene.postgres.restart().await?;
     scene.restart_connector()?;
     scene.writers = writers("gone", 3);
@@ -115,10 +113,4 @@ async fn a_new_timeline_that_has_every_published_row_is_followed() -> Result<()>
 
     scene.restart_connector()?;
     scene.end().await
-}
-
-fn copy(from: &Path, to: &Path) -> Result<()> {
-    let status = Command::new("cp").arg("-a").arg(from).arg(to).status()?;
-    ensure!(status.success(), "cannot copy {}", from.display());
-    Ok(())
 }

@@ -4,12 +4,11 @@ use std::path::Path;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
+use pillion_test_kit::{PATIENCE, Program, program, tool, wait_for};
 use pillion_test_postgres::{HeldPort, Server};
 use pillion_tests::cluster::{Kind, pillion_command};
-use pillion_tests::program::{self, Program};
 use pillion_tests::proxy::Proxy;
 use pillion_tests::reader::Reader;
-use pillion_tests::waiting::{PATIENCE, wait_for};
 use pillion_tests::writers::Writers;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
@@ -40,12 +39,12 @@ impl SmallDisk {
     /// A command that runs in the namespace.
     fn enter(&self) -> Result<Command> {
         let id = self.holder.id().context("the holder runs")?.to_string();
-        let mut command = Command::new("nsenter");
+        let mut command = tool("nsenter");
         command.args(["--target", &id, "--mount"]);
         if !rustix::process::geteuid().is_root() {
             command.args(["--user", "--preserve-credentials"]);
         }
-        command.arg("--").arg(program::path("pillion")?).stdin(Stdio::null()).kill_on_drop(true);
+        command.arg("--").arg(program::path("pillion")?);
         Ok(command)
     }
 

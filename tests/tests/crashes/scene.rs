@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use pillion_test_kit::{PATIENCE, Pillion, Program, wait_for};
 use pillion_test_postgres::Server;
 use pillion_tests::cluster::{Cluster, Kind};
-use pillion_tests::program::{self, Program};
 use pillion_tests::reader::Reader;
-use pillion_tests::waiting::{PATIENCE, wait_for};
 use pillion_tests::writers::Writers;
 
 /// Partitions of the events' topic.
@@ -18,13 +17,8 @@ const PAUSE: Duration = Duration::from_millis(2);
 
 /// `pillion cdc` from a database to a broker.
 pub(crate) fn connector(postgres: &str, bootstrap: &str, settings: &[&str]) -> Result<Program> {
-    let mut command = program::command("pillion")?;
-    command.args(["cdc", "--auto-init", "--postgres", postgres, "--bootstrap", bootstrap]);
     let partitions = format!("topic.creation.default.partitions={PARTITIONS}");
-    for setting in settings.iter().copied().chain([partitions.as_str()]) {
-        command.args(["--set", setting]);
-    }
-    Program::start_silent("pillion cdc", command)
+    Pillion::connector(postgres, bootstrap).arg("--auto-init").set(settings).set([partitions]).spawn()
 }
 
 /// All of it at work.
@@ -160,7 +154,5 @@ pub(crate) async fn wait_for_slot(postgres: &Server) -> Result<()> {
 
 /// What a command prints.
 pub(crate) async fn pillion(arguments: &[&str]) -> Result<String> {
-    let output = program::command("pillion")?.args(arguments).output().await?;
-    anyhow::ensure!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(String::from_utf8(output.stdout)?)
+    Pillion::default().args(arguments).succeed().await
 }

@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use pillion_test_kit::postgres::Rows;
+use pillion_test_kit::{PATIENCE, Pillion, wait_for};
 use pillion_test_postgres::Server;
-use pillion_tests::program;
 use pillion_tests::proxy::{END_TXN, Fault, PRODUCE, Trap};
-use pillion_tests::waiting::{PATIENCE, wait_for};
 use tokio_postgres::Client;
 
 use crate::scene::Scene;
@@ -136,10 +136,7 @@ async fn pruning_a_polled_table_removes_what_is_published_and_nothing_else() -> 
 
     let client = scene.postgres.connect().await?;
     late.batch_execute("COMMIT").await?;
-    let row = "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload)
-        SELECT gen_random_uuid(), 'order', 'after', 'OrderPlaced', jsonb_build_object('number', n)
-        FROM generate_series(1, 10) AS n";
-    client.batch_execute(row).await?;
+    Rows::of("order").key("after").numbered(1..=10).insert(&client).await?;
     // Published and changed since: published again as polling has it, so not to be removed before.
     client.batch_execute("UPDATE outbox SET type = 'Changed' WHERE aggregateid = 'key-0' AND type = 'Last'").await?;
     let removed = format!("public.outbox: {} rows deleted\n", published - 1);
@@ -162,21 +159,15 @@ async fn pruning_a_polled_table_removes_what_is_published_and_nothing_else() -> 
 
 /// What `pillion outbox prune` says of everything that is older than now.
 async fn prune(scene: &Scene) -> Result<String> {
-    let mut command = program::command("pillion")?;
-    command.args(["outbox", "prune", "--older-than", "0s", "--set", "source.mode=polling"]);
-    command.args(["--postgres", &scene.postgres.url(), "--bootstrap", &scene.broker.address()]);
-    let output = command.output().await?;
-    ensure!(output.status.success(), "prune: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(String::from_utf8(output.stdout)?)
+    let prune = Pillion::new("outbox prune --older-than 0s --set source.mode=polling");
+    prune.args(["--postgres", &scene.postgres.url(), "--bootstrap", &scene.broker.address()]).succeed().await
 }
 
 /// A transaction that has written its row, whose id, time and number are those of now, and is open.
-async fn late_row(postgres: &Server, number: i64) -> Result<Client> {
+async fn late_row(postgres: &Server, number: u32) -> Result<Client> {
     let client = postgres.connect().await?;
     client.batch_execute("BEGIN").await?;
-    let insert = "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload)
-        VALUES (gen_random_uuid(), 'order', 'late', 'OrderPlaced', jsonb_build_object('number', $1::bigint))";
-    client.execute(insert, &[&number]).await?;
+    Rows::of("order").key("late").numbered(number..=number).insert(&client).await?;
     Ok(client)
 }
 

@@ -1,25 +1,21 @@
 //! `pillion outbox audit` and doctor's check of the stored progress, against a real database, broker and connector.
 
 use anyhow::{Context, Result, ensure};
+use pillion_test_kit::{Output, PATIENCE, Pillion, Program, Running, wait_for};
 use pillion_test_postgres::Server;
-use pillion_tests::program::Program;
-use pillion_tests::waiting::wait_for;
 use rdkafka::ClientConfig;
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use serde_json::{Value, json};
 use tokio_postgres::Client;
 
-use super::sidecar::{Broker, connector, output};
-
 const TOPIC: &str = "outbox.event.order";
-const PATIENCE: std::time::Duration = pillion_tests::waiting::PATIENCE;
 
 /// An outbox with integer ids, and a broker whose topics have one partition.
 struct Outbox {
     postgres: Server,
     client: Client,
-    broker: Broker,
+    broker: Running,
     settings: Vec<String>,
 }
 
@@ -34,16 +30,15 @@ impl Outbox {
         let table = "CREATE TABLE outbox (id int PRIMARY KEY, aggregatetype text, aggregateid text, type text,
             payload text, created_at timestamptz NOT NULL DEFAULT now())";
         client.batch_execute(&format!("{table} {partitioning}")).await?;
-        let broker = Broker::start(&["num.partitions=1", "log.min.free.bytes=0"]).await?;
+        let broker = Pillion::server("broker").set(["num.partitions=1"]).start().await?;
         let settings = settings.iter().map(|setting| format!("--set={setting}")).collect();
         Ok(Outbox { postgres, client, broker, settings })
     }
 
     /// Starts the connector and waits until it has stored its first progress.
     async fn connect(&self, flags: &[&str]) -> Result<Program> {
-        let mut command = connector(&self.postgres, self.broker.address(), &[])?;
-        command.args(&self.settings).args(flags);
-        let program = Program::start_silent("pillion cdc", command)?;
+        let connector = Pillion::connector(&self.postgres.url(), self.broker.address()).arg("--auto-init");
+        let program = connector.args(&self.settings).args(flags).spawn()?;
         program.log_with("replication started").await?;
         if self.settings.iter().any(|setting| setting.contains("polling")) {
             let has_progress = || async {
@@ -71,14 +66,12 @@ impl Outbox {
         Ok(self.client.batch_execute("ALTER PUBLICATION pillion_outbox SET (publish = 'insert')").await?)
     }
 
-    async fn command(&self, arguments: &[&str]) -> Result<(i32, String, String)> {
-        let url = self.postgres.url();
-        let mut all = [arguments, &["--postgres", &url, "--bootstrap", self.broker.address()]].concat();
-        all.extend(self.settings.iter().map(String::as_str));
-        tokio::time::timeout(PATIENCE * 2, output(&all)).await?
+    async fn command(&self, arguments: &[&str]) -> Result<Output> {
+        let addresses = ["--postgres", &self.postgres.url(), "--bootstrap", self.broker.address()];
+        Pillion::default().args(arguments).args(addresses).args(&self.settings).output().await
     }
 
-    async fn run(&self, arguments: &[&str]) -> Result<(i32, String, String)> {
+    async fn run(&self, arguments: &[&str]) -> Result<Output> {
         tokio::select! {
             output = self.command(arguments) => output,
             Err(error) = self.keep_slot_moving() => Err(error),
@@ -94,12 +87,6 @@ impl Outbox {
             self.client.batch_execute(&emit).await?;
             tokio::time::sleep(std::time::Duration::from_millis(100)).await;
         }
-    }
-
-    async fn topic_command(&self, arguments: &[&str]) -> Result<String> {
-        let (code, stdout, stderr) = output(&[arguments, &["--bootstrap", self.broker.address()]].concat()).await?;
-        ensure!(code == 0, "{stderr}");
-        Ok(stdout)
     }
 
     /// Audits, and checks the exit code and the given fields.
@@ -174,8 +161,8 @@ async fn missing_and_repeated_events_are_found_and_only_the_missing_are_repaired
     assert!(code == 0 && stdout.contains("2 published") && stdout.contains("out of order"), "{stdout}{stderr}");
     outbox.insert(8..=8, "order").await?;
     outbox.expect(&["--repair"], 0, json!({ "delivered": 6, "missing": 0, "repaired": 0 })).await?;
-    let consume = ["consume", TOPIC, "-o", "start", "--read-committed", "--exit-at-end", "-f", "%s "];
-    assert_eq!(outbox.topic_command(&consume).await?, "é2 é3 é7 é5 é6 é8 ");
+    let consume = outbox.broker.cli("consume -o start --read-committed --exit-at-end").args([TOPIC, "-f", "%s "]);
+    assert_eq!(consume.succeed().await?, "é2 é3 é7 é5 é6 é8 ");
 
     outbox.expect(&["--since", "1h"], 1, json!({ "missingEvents": [event("1", 0)] })).await?;
     outbox.expect(&["--since", "2999-01-01"], 0, json!({ "rows": 0 })).await?;
@@ -210,7 +197,7 @@ async fn an_absence_with_a_possible_explanation_is_unverifiable() -> Result<()> 
     let outbox = Outbox::new(&[]).await?;
     let publication = "CREATE PUBLICATION pillion_outbox FOR TABLE outbox WHERE (id <> 6) WITH (publish = 'insert')";
     outbox.client.batch_execute(publication).await?;
-    outbox.topic_command(&["topic", "create", "outbox.event.state", "--config", "cleanup.policy=compact"]).await?;
+    outbox.broker.cli("topic create outbox.event.state --config cleanup.policy=compact").succeed().await?;
     let mut connector = outbox.connect(&[]).await?;
     outbox.insert(1..=2, "order").await?;
     outbox.insert(3..=3, "order").await?;
@@ -218,7 +205,7 @@ async fn an_absence_with_a_possible_explanation_is_unverifiable() -> Result<()> 
     outbox.lose(4..=4, "order").await?;
     outbox.lose(5..=5, "state").await?;
     outbox.insert(6..=6, "order").await?;
-    outbox.topic_command(&["topic", "records", "delete", TOPIC, "--partition", "0", "--before", "2"]).await?;
+    outbox.broker.cli("topic records delete --partition 0 --before 2").arg(TOPIC).succeed().await?;
 
     let skipping = json!({ "missing": 0, "unverifiableReasons": { "skipped": 4, "rowFilter": 1 } });
     outbox.expect(&["--set", "on.error=skip", "--repair"], 0, skipping).await?;
@@ -236,12 +223,12 @@ async fn a_polled_outbox_is_audited_and_its_deleted_topic_is_refilled_in_order()
     outbox.until_delivered(2499).await?;
     connector.terminate().await?;
     outbox.insert(2501..=2501, "order").await?;
-    outbox.topic_command(&["topic", "delete", TOPIC]).await?;
+    outbox.broker.cli("topic delete").arg(TOPIC).succeed().await?;
 
     let reasons = json!({ "beforeStart": 1 });
     let expected = json!({ "missing": 2499, "repaired": 2499, "pending": 1, "unverifiableReasons": reasons });
     outbox.expect(&["--repair", "--wait", "0s"], 0, expected).await?;
-    let payloads = outbox.topic_command(&["consume", TOPIC, "-o", "start", "--exit-at-end", "-f", "%s "]).await?;
+    let payloads = outbox.broker.cli("consume -o start --exit-at-end").args([TOPIC, "-f", "%s "]).succeed().await?;
     assert!(payloads == (2..=2500).map(|id| format!("é{id} ")).collect::<String>(), "{payloads}");
     Ok(())
 }
@@ -294,8 +281,7 @@ async fn doctor_and_the_connector_agree_on_a_slot_and_its_progress() -> Result<(
     let publication =
         "CREATE PUBLICATION pillion_outbox FOR TABLE outbox; COMMENT ON PUBLICATION pillion_outbox IS 'DBA'";
     outbox.client.batch_execute(publication).await?;
-    let (code, _, stderr) = output(&["outbox", "init", "--apply", "--postgres", &outbox.postgres.url()]).await?;
-    ensure!(code == 0, "{stderr}");
+    Pillion::new("outbox init --apply --postgres").arg(outbox.postgres.url()).succeed().await?;
     outbox.expect_ready(&[]).await?;
     let advance = "SELECT pg_replication_slot_advance('pillion', pg_current_wal_lsn())";
     outbox.until_idle().await?;

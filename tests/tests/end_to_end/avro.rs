@@ -3,16 +3,14 @@
 mod registry;
 
 use anyhow::{Context, Result};
+use pillion_test_kit::{PATIENCE, Pillion, Program, Running};
 use pillion_test_postgres::{HeldPort, Server};
-use pillion_tests::program::Program;
-use pillion_tests::waiting::PATIENCE;
 use rdkafka::consumer::{Consumer, StreamConsumer};
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 use serde_json::{Value, json};
 use tokio_postgres::Client;
 
 use self::registry::{Registry, USER_INFO};
-use super::sidecar::{Broker, connector, output};
 
 const TOPIC: &str = "pillion.public.items";
 const KEYS: &str = "pillion.public.items-key";
@@ -22,19 +20,18 @@ const VALUES: &str = "pillion.public.items-value";
 struct Scene {
     postgres: Server,
     client: Client,
-    broker: Broker,
+    broker: Running,
     registry: Registry,
     consumer: StreamConsumer,
 }
 
 impl Scene {
     async fn start(columns: &str) -> Result<Scene> {
-        let (postgres, broker) = (Server::start().await?, Broker::start(&[]).await?);
+        let (postgres, broker) = (Server::start().await?, Pillion::server("broker").start().await?);
         let client = postgres.connect().await?;
         let table = format!("CREATE TABLE items (id int PRIMARY KEY, {columns}); INSERT INTO items VALUES (1)");
         client.batch_execute(&table).await?;
-        let (code, _, errors) = output(&["topic", "create", TOPIC, "-p", "1", "-b", broker.address()]).await?;
-        assert_eq!(code, 0, "{errors}");
+        broker.cli("topic create -p 1").arg(TOPIC).succeed().await?;
         let consumer: StreamConsumer = ClientConfig::new()
             .set("bootstrap.servers", broker.address())
             .set("group.id", "avro")
@@ -56,12 +53,9 @@ impl Scene {
             ("schema.registry.ssl.ca.location", self.registry.certificate.path().to_str().unwrap()),
             ("basic.auth.user.info", USER_INFO),
         ];
-        let mut command = connector(&self.postgres, self.broker.address(), &["public.items"])?;
-        command.args(["--capture", "tables"]);
-        for (key, value) in defaults.iter().chain(settings) {
-            command.arg("--set").arg(format!("{key}={value}"));
-        }
-        Program::start_silent("pillion cdc", command)
+        let connector = Pillion::connector(&self.postgres.url(), self.broker.address());
+        let settings = defaults.iter().chain(settings).map(|(key, value)| format!("{key}={value}"));
+        connector.args(["--auto-init", "--table=public.items", "--capture=tables"]).set(settings).spawn()
     }
 
     /// The next record's decoded key and value.

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use pillion_test_kit::{Pillion, wait_for};
 use pillion_tests::otlp::OtlpReceiver;
-use pillion_tests::program::{self, Program};
-use pillion_tests::waiting::wait_for;
 use rdkafka::ClientConfig;
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{FutureProducer, FutureRecord};
@@ -16,14 +15,11 @@ const PARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7";
 #[tokio::test(flavor = "multi_thread")]
 async fn a_sampled_record_brings_the_brokers_write_and_sync_into_its_trace() -> Result<()> {
     let receiver = OtlpReceiver::start().await?;
-    let data = tempfile::tempdir()?;
-    let mut command = program::command("pillion")?;
-    command.arg("broker").arg("--data-dir").arg(data.path()).args(["--listen", "127.0.0.1:0"]);
-    command.args(["--set", "telemetry.broker.spans=sampled"]);
-    command.env("OTEL_EXPORTER_OTLP_ENDPOINT", receiver.endpoint()).env("OTEL_BSP_SCHEDULE_DELAY", "100");
+    let broker = Pillion::server("broker --set telemetry.broker.spans=sampled")
+        .envs([("OTEL_EXPORTER_OTLP_ENDPOINT", &*receiver.endpoint()), ("OTEL_BSP_SCHEDULE_DELAY", "100")]);
     // The record's sender has decided: the ratio of roots says nothing about its trace.
-    command.env("OTEL_TRACES_SAMPLER", "parentbased_traceidratio").env("OTEL_TRACES_SAMPLER_ARG", "0");
-    let broker = Program::start("pillion broker", command).await?;
+    let broker = broker.envs([("OTEL_TRACES_SAMPLER", "parentbased_traceidratio"), ("OTEL_TRACES_SAMPLER_ARG", "0")]);
+    let broker = broker.start().await?;
     let producer: FutureProducer = ClientConfig::new().set("bootstrap.servers", broker.first_line()).create()?;
     for flags in ["00", "01"] {
         let traceparent = format!("{PARENT}-{flags}");

@@ -1,13 +1,12 @@
 //! Captured tables as an operator sees them: in `pillion status`, the console's API and the metrics.
 
 use anyhow::{Context, Result};
+use pillion_test_kit::postgres::Rows;
+use pillion_test_kit::{Running, output, wait_for};
 use pillion_test_postgres::Server;
-use pillion_tests::waiting::wait_for;
 use serde_json::{Value, json};
 
-use super::console::get;
-use super::paused::{Running, insert};
-use super::sidecar::output;
+use super::paused::{start, until_metric};
 
 const TABLES: &str = "CREATE TABLE customers (id int PRIMARY KEY, email text);
                       CREATE TABLE orders (id int PRIMARY KEY);
@@ -15,12 +14,11 @@ const TABLES: &str = "CREATE TABLE customers (id int PRIMARY KEY, email text);
 
 /// The `capturedTables` of `pillion status`, once they satisfy `is_expected`.
 async fn until_listed(pillion: &Running, flags: &[&str], is_expected: impl Fn(&Value) -> bool) -> Result<Value> {
-    let arguments = [&["status", "--json", "--console", &pillion.console], flags].concat();
+    let status = pillion.cli("status --json --console").arg(pillion.console().await?).args(flags);
     let listed = wait_for("the captured tables", || async {
-        let mut document: Value = serde_json::from_str(&pillion.command(&arguments).await?)?;
-        Ok(Some(document["capturedTables"].take()).filter(&is_expected))
+        Ok(Some(status.json().await?["capturedTables"].take()).filter(&is_expected))
     });
-    listed.await.with_context(|| pillion.program.log())
+    listed.await.with_context(|| pillion.log())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -34,23 +32,23 @@ async fn a_table_connector_runs_beside_an_outbox_and_reports_its_tables() -> Res
         "--set=connector.cdc.table.include.list=customers,orders",
         "--set=connector.cdc.column.mask.hash.v2.SHA-256.with.salt.pepper=public.customers.email",
     ];
-    let mut pillion = Running::start(&postgres, &arguments).await?;
+    let mut pillion = start(&postgres, &arguments).await?;
     pillion.until_ready().await?;
     until_listed(&pillion, &[], |tables| [0, 1].iter().all(|n| tables[n]["snapshot"]["state"] == "completed")).await?;
     client.batch_execute("UPDATE customers SET email = 'c@example.com'; DELETE FROM customers WHERE id = 1").await?;
-    insert(&client, "outbox", "order", "42", 1).await?;
-    pillion.until_metric("published_events_total", "default", 1).await?;
+    Rows::of("order").key("42").insert(&client).await?;
+    until_metric(&pillion, "published_events_total", "default", 1).await?;
 
     let tables = until_listed(&pillion, &[], |tables| tables[0]["changes"]["delete"] == 1).await?;
     assert_eq!(tables[0]["changes"], json!({ "create": 0, "update": 2, "delete": 1, "truncate": 0, "read": 2 }));
     assert_eq!([&tables[0]["connector"], &tables[0]["topic"]], ["cdc", "pillion.public.customers"]);
     assert_eq!(tables[1]["table"], "public.orders");
     wait_for("the tables on the status screen", || async {
-        let screen = pillion.command(&["status", "--console", &pillion.console]).await?;
+        let screen = pillion.cli("status --console").arg(pillion.console().await?).succeed().await?;
         Ok((screen.contains("2 captured tables") && screen.contains("completed, 2 rows")).then_some(()))
     })
     .await?;
-    let metrics = get(&pillion.console, "/metrics").await?;
+    let metrics = pillion.get("/metrics").await?.text;
     for series in [
         r#"pillion_table_changes_total{connector="cdc",table="public.customers",operation="update"} 2"#,
         r#"pillion_connector_tables{connector="cdc"} 2"#,
@@ -58,8 +56,8 @@ async fn a_table_connector_runs_beside_an_outbox_and_reports_its_tables() -> Res
     ] {
         assert!(metrics.lines().any(|line| line == series), "{series} in {metrics}");
     }
-    assert!(!pillion.program.log().contains("pepper"));
-    pillion.program.terminate().await
+    assert!(!pillion.log().contains("pepper"));
+    pillion.terminate().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -79,7 +77,7 @@ async fn a_user_sees_only_the_tables_whose_topics_it_may_describe() -> Result<()
         "--set=super.users=User:admin",
         &users,
     ];
-    let mut pillion = Running::start(&postgres, &arguments).await?;
+    let mut pillion = start(&postgres, &arguments).await?;
     pillion.until_ready().await?;
     let directory = tempfile::tempdir()?;
     let [admin, eve] = ["admin", "eve"].map(|user| {
@@ -88,37 +86,40 @@ async fn a_user_sees_only_the_tables_whose_topics_it_may_describe() -> Result<()
         std::fs::write(&file, format!("security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n{login}")).unwrap();
         format!("--command-config={}", file.display())
     });
-    let grant = ["acl", "grant", "eve", "--operation=describe", "--cluster", "--topic=pillion.public.orders", &admin];
-    pillion.command(&grant).await?;
+    pillion
+        .cli("acl grant eve --operation=describe --cluster --topic=pillion.public.orders")
+        .arg(&admin)
+        .succeed()
+        .await?;
 
     until_listed(&pillion, &[&admin], |tables| [0, 1].iter().all(|n| tables[n]["snapshot"]["state"] == "completed"))
         .await?;
     let tables = until_listed(&pillion, &[&eve], |tables| tables[0].is_object()).await?;
     assert_eq!((&tables[0]["table"], &tables[1]), (&json!("public.orders"), &Value::Null));
-    pillion.program.terminate().await
+    pillion.terminate().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_with_only_a_url_find_the_table_connector() -> Result<()> {
     let postgres = Server::start().await?;
     postgres.connect().await?.batch_execute(TABLES).await?;
-    let mut pillion = Running::start(&postgres, &["--auto-init", "--capture=tables", "--table=customers"]).await?;
+    let mut pillion = start(&postgres, &["--auto-init", "--capture=tables", "--table=customers"]).await?;
     pillion.until_ready().await?;
     let database = format!("--postgres={}", postgres.url());
     wait_for("the connector's slot in the status", || async {
-        let document = pillion.command(&["status", "--json", "--console", &pillion.console, &database]).await?;
-        let connector = serde_json::from_str::<Value>(&document)?["connectors"][0].take();
+        let status = pillion.cli("status --json --console").args([pillion.console().await?, &database]);
+        let connector = status.json().await?["connectors"][0].take();
         Ok((connector["slot"] == "pillion_tables" && connector["state"] == "streaming").then_some(()))
     })
     .await?;
 
-    let (_, report, _) = output(&["doctor", &database, "--bootstrap", pillion.program.first_line()]).await?;
+    let (_, report, _) = output(&["doctor", &database, "--bootstrap", pillion.address()]).await?;
     assert!(report.contains("--capture tables") && !report.contains("public.outbox published"), "{report}");
     for (range, is_empty) in [(["--from=2", "--to=1"], true), (["--from=2", "--to=2"], false)] {
         let (code, _, stderr) = output(&["cdc", "snapshot", "customers", &database, range[0], range[1]]).await?;
         assert_eq!((code, stderr.contains("has no rows")), (0, is_empty), "{stderr}");
     }
-    pillion.program.terminate().await
+    pillion.terminate().await
 }
 
 #[tokio::test]

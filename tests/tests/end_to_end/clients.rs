@@ -5,7 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use pillion_tests::waiting::{PATIENCE, wait_for};
+use pillion_test_kit::{PATIENCE, Pillion, wait_for};
 use rdkafka::consumer::{CommitMode, Consumer, StreamConsumer};
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{FutureProducer, FutureRecord};
@@ -14,7 +14,6 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
 
 use super::consumed::{Consumed, group_member, read_until};
-use super::sidecar::Broker;
 
 async fn produce(broker: &str, topic: &str, range: std::ops::Range<usize>) -> Result<()> {
     let producer: FutureProducer = ClientConfig::new()
@@ -48,7 +47,7 @@ fn assigned(consumer: &StreamConsumer) -> Result<usize> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn librdkafka_produces_and_consumes_keys_values_and_headers() -> Result<()> {
-    let broker = Broker::start(&["num.partitions=3"]).await?;
+    let broker = Pillion::server("broker").set(["num.partitions=3"]).start().await?;
     produce(broker.address(), "orders", 0..200).await?;
     let consumer = group_member(broker.address(), "readers", &["orders"])?;
     let records = read_until(&consumer, |records| records.len() >= 200).await?;
@@ -67,7 +66,7 @@ async fn librdkafka_produces_and_consumes_keys_values_and_headers() -> Result<()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_shares_partitions_hands_them_over_and_goes_on_after_a_kill_of_the_broker() -> Result<()> {
-    let mut broker = Broker::start(&["num.partitions=4"]).await?;
+    let mut broker = Pillion::server("broker").set(["num.partitions=4"]).start().await?;
     produce(broker.address(), "orders", 0..100).await?;
     let first = group_member(broker.address(), "workers", &["orders"])?;
     assert_eq!(read_and_commit_everything(&first).await?.len(), 100);
@@ -82,7 +81,7 @@ async fn a_group_shares_partitions_hands_them_over_and_goes_on_after_a_kill_of_t
     .await?;
     drop(second);
 
-    broker.program.kill().await?;
+    broker.kill().await?;
     broker.restart().await?;
     produce(broker.address(), "orders", 100..150).await?;
     let seen = read_and_commit_everything(&first).await?;
@@ -90,7 +89,7 @@ async fn a_group_shares_partitions_hands_them_over_and_goes_on_after_a_kill_of_t
     assert_eq!(seen, expected, "what was committed before the kill does not come again");
     drop(first);
 
-    broker.program.terminate().await?;
+    broker.terminate().await?;
     broker.restart().await?;
     produce(broker.address(), "orders", 150..160).await?;
     let third = group_member(broker.address(), "workers", &["orders"])?;
@@ -136,7 +135,7 @@ async fn poll_until_assigned(members: &[(&StreamConsumer, usize)]) -> Result<Vec
 
 #[tokio::test(flavor = "multi_thread")]
 async fn cooperative_static_members_share_partitions_and_a_restarted_one_takes_its_own_again() -> Result<()> {
-    let broker = Broker::start(&["num.partitions=4"]).await?;
+    let broker = Pillion::server("broker").set(["num.partitions=4"]).start().await?;
     produce(broker.address(), "orders", 0..100).await?;
     let first = cooperative_member(broker.address(), "first")?;
     let mut seen = poll_until_assigned(&[(&first, 4)]).await?;
@@ -191,7 +190,7 @@ fn is_committed_to_the_end(consumer: &StreamConsumer) -> Result<bool> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kcat_lists_produces_and_consumes() -> Result<()> {
-    let broker = Broker::start(&[]).await?;
+    let broker = Pillion::server("broker").start().await?;
     let mut producer = Command::new("kcat")
         .args(["-b", broker.address(), "-P", "-t", "cats", "-K", ":", "-H", "colour=black", "-z", "lz4"])
         .stdin(Stdio::piped())

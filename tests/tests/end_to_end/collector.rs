@@ -6,9 +6,10 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
+use pillion_test_kit::wait_for;
+use pillion_test_postgres::HeldPort;
 use pillion_tests::otlp::OtlpReceiver;
 use pillion_tests::shop::{BROKER, CONNECTOR, Shop};
-use pillion_tests::waiting::wait_for;
 use rustix::process::Signal;
 use serde_json::json;
 
@@ -62,8 +63,9 @@ async fn end_together(shop: &mut Shop, names: &[&'static str]) -> Result<()> {
 async fn a_collector_that_is_gone_or_never_answers_holds_up_no_order_and_nobodys_end() -> Result<()> {
     // Connections are made by the kernel, and nobody reads from them.
     let silent = TcpListener::bind("127.0.0.1:0")?;
-    let gone = TcpListener::bind("127.0.0.1:0")?.local_addr()?;
-    for (address, protocol) in [(silent.local_addr()?, "grpc"), (silent.local_addr()?, "http/protobuf"), (gone, "grpc")]
+    let gone = HeldPort::any()?;
+    for (address, protocol) in
+        [(silent.local_addr()?, "grpc"), (silent.local_addr()?, "http/protobuf"), (gone.address(), "grpc")]
     {
         let mut shop = Shop::open(&[
             ("OTEL_EXPORTER_OTLP_ENDPOINT", &format!("http://{address}")),

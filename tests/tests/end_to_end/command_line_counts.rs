@@ -2,15 +2,13 @@
 
 use anyhow::Result;
 use pillion_client::{Client, ClientConfig, ProducerRecord, TransactionalConfig};
+use pillion_test_kit::postgres::Rows;
+use pillion_test_kit::{Pillion, Running, output, program, tool, wait_for};
 use pillion_test_postgres::{HeldPort, Server};
-use pillion_tests::program::{self, Program};
-use pillion_tests::waiting::wait_for;
 use serde_json::Value;
 
-use super::sidecar::{Broker, connector, output};
-
 /// Writes each value to `events` in a transaction of its own, which is aborted if the value is `aborted`.
-async fn write(broker: &Broker, values: &[&str]) -> Result<()> {
+async fn write(broker: &Running, values: &[&str]) -> Result<()> {
     let config = ClientConfig { bootstrap_servers: vec![broker.address().to_owned()], ..ClientConfig::default() };
     let client = Client::connect(config).await?;
     let producer = client.transactional_producer(TransactionalConfig::new("writer")).await?;
@@ -29,16 +27,15 @@ async fn write(broker: &Broker, values: &[&str]) -> Result<()> {
 }
 
 /// The standard output of a command that succeeds without a word on standard error.
-async fn printed(broker: &Broker, command: &str) -> Result<String> {
-    let arguments: Vec<&str> = command.split(' ').chain(["-b", broker.address()]).collect();
-    let (code, stdout, stderr) = output(&arguments).await?;
+async fn printed(broker: &Running, command: &str) -> Result<String> {
+    let (code, stdout, stderr) = broker.cli(command).output().await?;
     assert_eq!((code, stderr.as_str()), (0, ""), "{command}");
     Ok(stdout)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_that_has_read_every_record_has_no_lag() -> Result<()> {
-    let broker = Broker::start(&["group.initial.rebalance.delay.ms=0"]).await?;
+    let broker = Pillion::server("broker").set(["group.initial.rebalance.delay.ms=0"]).start().await?;
     write(&broker, &["a", "b", "aborted"]).await?;
     for (value, lag) in [("a\n", 5), ("b\n", 0)] {
         assert_eq!(printed(&broker, "consume events --group g --read-committed -n 1").await?, value);
@@ -58,7 +55,7 @@ async fn a_group_that_has_read_every_record_has_no_lag() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_n_are_n_records() -> Result<()> {
-    let broker = Broker::start(&[]).await?;
+    let broker = Pillion::server("broker").start().await?;
     write(&broker, &["a", "b", "c", "aborted"]).await?;
     for (flags, expected) in [
         ("-1 --read-committed", "c\n"),
@@ -75,7 +72,8 @@ async fn the_last_n_are_n_records() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_n_skip_the_gaps_that_compaction_leaves_in_a_batch() -> Result<()> {
-    let (broker, folder) = (Broker::start(&["log.cleaner.backoff.ms=50"]).await?, tempfile::tempdir()?);
+    let (broker, folder) =
+        (Pillion::server("broker").set(["log.cleaner.backoff.ms=50"]).start().await?, tempfile::tempdir()?);
     printed(&broker, "topic create prices -c cleanup.policy=compact -c segment.ms=1 -c min.cleanable.dirty.ratio=0")
         .await?;
     for lines in ["a:1\nb:2\nc:3\nc:4\nc:5\nd:6\nd:7\n", "e:8\n"] {
@@ -95,14 +93,14 @@ async fn the_last_n_skip_the_gaps_that_compaction_leaves_in_a_batch() -> Result<
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_terminal_is_told_once_of_aborted_records_that_were_printed() -> Result<()> {
-    let broker = Broker::start(&["group.initial.rebalance.delay.ms=0"]).await?;
+    let broker = Pillion::server("broker").set(["group.initial.rebalance.delay.ms=0"]).start().await?;
     write(&broker, &["a", "aborted", "aborted", "b"]).await?;
     let pillion = program::path("pillion")?;
     for (flags, notices) in [("-e", 1), ("-n 2", 1), ("-e -G g", 1), ("-n 1", 0), ("-e --read-committed", 0)] {
         let line = format!("'{}' consume events {flags} -b {}", pillion.display(), broker.address());
-        let mut terminal = tokio::process::Command::new("python3");
+        let mut terminal = tool("python3");
         terminal.args(["-c", "import pty, sys; pty.spawn(['sh', '-c', sys.argv[1]])", &line]);
-        let shown = String::from_utf8(terminal.stdin(std::process::Stdio::null()).output().await?.stdout)?;
+        let shown = String::from_utf8(terminal.output().await?.stdout)?;
         assert!(shown.starts_with("a\r\n"), "{flags}: {shown}");
         assert_eq!(
             shown.matches("aborted transactions, such as offset 2 of events-0").count(),
@@ -115,17 +113,14 @@ async fn a_terminal_is_told_once_of_aborted_records_that_were_printed() -> Resul
 
 #[tokio::test(flavor = "multi_thread")]
 async fn one_dead_letter_counts_as_one_and_tables_hide_the_progress_topic() -> Result<()> {
-    let (postgres, broker) = (Server::start().await?, Broker::start(&[]).await?);
+    let (postgres, broker) = (Server::start().await?, Pillion::server("broker").start().await?);
     let url = postgres.url();
     assert_eq!(output(&["outbox", "init", "--apply", "--postgres", &url]).await?.0, 0);
-    let insert = "INSERT INTO outbox (id, aggregatetype, aggregateid, type) VALUES (gen_random_uuid(), repeat('x', 250), '1', 'T')";
-    postgres.connect().await?.batch_execute(insert).await?;
-    let mut command = connector(&postgres, broker.address(), &[])?;
-    command.args(["--set", "on.error=dead-letter"]);
-    let _connector = Program::start_silent("pillion cdc", command)?;
+    Rows::of(&"x".repeat(250)).insert(&postgres.connect().await?).await?;
+    let _connector =
+        Pillion::connector(&url, broker.address()).arg("--auto-init").set(["on.error=dead-letter"]).spawn()?;
     wait_for("the dead letter and its marker", || async {
-        let (_, described, _) =
-            output(&["topic", "describe", "outbox.dead-letter", "-J", "-b", broker.address()]).await?;
+        let (_, described, _) = broker.cli("topic describe outbox.dead-letter -J").output().await?;
         Ok(described.contains(r#""endOffset":2"#).then_some(()))
     })
     .await?;

@@ -3,25 +3,20 @@
 use std::os::unix::fs::PermissionsExt;
 
 use anyhow::Result;
+use pillion_test_kit::Pillion;
 use pillion_test_postgres::HeldPort;
-use pillion_tests::program;
 use tempfile::TempDir;
-
-use super::sidecar::Broker;
 
 const PASSWORD: &str = "correct horse";
 
 /// Runs a command with its own configuration directory, and the password on standard input. Returns the exit code and
 /// all output.
 async fn run(home: &TempDir, environment: &[(&str, &str)], line: &str) -> Result<(i32, String)> {
-    let input = home.path().join("password");
-    std::fs::write(&input, format!("{PASSWORD}\r\n"))?;
-    let mut command = program::command("pillion")?;
-    command.args(line.split(' ')).env("XDG_CONFIG_HOME", home.path()).envs(environment.iter().copied());
-    let output = command.stdin(std::fs::File::open(input)?).output().await?;
-    let text = String::from_utf8([output.stdout, output.stderr].concat())?;
+    let command = Pillion::new(line).envs([("XDG_CONFIG_HOME", home.path())]).envs(environment.iter().copied());
+    let (code, stdout, stderr) = command.input(format!("{PASSWORD}\r\n")).output().await?;
+    let text = stdout + &stderr;
     assert!(!text.contains(PASSWORD), "{line}: {text}");
-    Ok((output.status.code().unwrap_or(-1), text))
+    Ok((code, text))
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -58,7 +53,7 @@ async fn a_command_uses_the_flag_then_the_named_profile_then_the_variable_then_t
 
 #[tokio::test(flavor = "multi_thread")]
 async fn credentials_are_private_and_go_only_to_their_cluster() -> Result<()> {
-    let (home, broker) = (tempfile::tempdir()?, Broker::start(&[]).await?);
+    let (home, broker) = (tempfile::tempdir()?, Pillion::server("broker").start().await?);
     let sasl = "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=PLAIN -X sasl.username=me --password-stdin";
     assert_eq!(run(&home, &[], &format!("profile set secure -b {} {sasl}", broker.address())).await?.0, 0);
     assert_eq!(run(&home, &[], "profile use secure").await?.0, 0);

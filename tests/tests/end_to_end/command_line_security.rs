@@ -3,14 +3,11 @@
 use std::os::unix::fs::PermissionsExt;
 
 use anyhow::{Context, Result, ensure};
+use pillion_test_kit::postgres::Rows;
+use pillion_test_kit::{Pillion, Program, Running, succeed, tool, wait_for};
 use pillion_test_postgres::{HeldPort, Server};
-use pillion_tests::program::{self, Program};
-use pillion_tests::waiting::wait_for;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tokio::process::Command;
-
-use super::sidecar;
 
 /// A directory whose name needs escaping in a properties file.
 const DIRECTORY: &str = "sécure";
@@ -18,26 +15,27 @@ const DIRECTORY: &str = "sécure";
 struct Secured {
     home: TempDir,
     port: HeldPort,
-    broker: Program,
+    broker: Running,
 }
 
 impl Secured {
     async fn start() -> Result<Self> {
         let (home, port) = (tempfile::tempdir()?, HeldPort::any()?);
-        succeeded(command(&home, &format!("security init {DIRECTORY} --port {}", port.address().port()))?).await?;
-        let broker = command(&home, &format!("broker --config {DIRECTORY}/server.properties"))?;
-        let secured = Self { broker: Program::start("pillion broker", broker).await?, home, port };
+        command(&home, &format!("security init {DIRECTORY} --port {}", port.address().port())).succeed().await?;
+        let broker =
+            command(&home, &format!("broker --config {DIRECTORY}/server.properties --set ui.listen=127.0.0.1:0"));
+        let secured = Self { broker: broker.start().await?, home, port };
         secured.admin(&format!("profile set admin --command-config {DIRECTORY}/client.properties")).await?;
         secured.admin("profile use admin").await?;
         Ok(secured)
     }
 
     async fn admin(&self, line: &str) -> Result<String> {
-        succeeded(command(&self.home, line)?).await
+        command(&self.home, line).succeed().await
     }
 
     async fn json(&self, line: &str) -> Result<Value> {
-        Ok(serde_json::from_str(&self.admin(&format!("{line} --json")).await?)?)
+        command(&self.home, line).arg("--json").json().await
     }
 
     /// Creates a user, and returns its password.
@@ -46,10 +44,8 @@ impl Secured {
         Ok(created[0]["password"].as_str().context("a generated password is printed")?.to_owned())
     }
 
-    fn as_user(&self, (name, password): (&str, &str), line: &str) -> Result<Command> {
-        let mut command = command(&self.home, line)?;
-        command.env("PILLION_SASL_USERNAME", name).env("PILLION_SASL_PASSWORD", password);
-        Ok(command)
+    fn as_user(&self, (name, password): (&str, &str), line: &str) -> Pillion {
+        command(&self.home, line).envs([("PILLION_SASL_USERNAME", name), ("PILLION_SASL_PASSWORD", password)])
     }
 
     async fn wait_for_records(&self, topic: &str, count: usize, connector: &Program) -> Result<String> {
@@ -59,29 +55,20 @@ impl Secured {
     }
 }
 
-fn command(home: &TempDir, line: &str) -> Result<Command> {
-    let mut command = program::command("pillion")?;
-    command.args(line.split(' ')).current_dir(home.path()).env("XDG_CONFIG_HOME", home.path());
-    Ok(command)
+fn command(home: &TempDir, line: &str) -> Pillion {
+    Pillion::new(line).current_dir(home).envs([("XDG_CONFIG_HOME", home.path())])
 }
 
-async fn succeeded(mut command: Command) -> Result<String> {
-    let output = command.output().await?;
-    ensure!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(String::from_utf8(output.stdout)?)
-}
-
-async fn fails_with(mut command: Command, expected: &str) -> Result<()> {
-    let output = command.output().await?;
-    let error = String::from_utf8(output.stderr)?;
-    ensure!(output.status.code() == Some(1) && error.contains(expected), "{command:?}: {error}");
+async fn fails_with(command: Pillion, expected: &str) -> Result<()> {
+    let error = command.fail().await?;
+    ensure!(error.contains(expected), "{command:?}: {error}");
     Ok(())
 }
 
 #[tokio::test]
 async fn init_keeps_secrets_private_and_overwrites_nothing() -> Result<()> {
     let home = tempfile::tempdir()?;
-    let printed = succeeded(command(&home, "security init d --host broker.internal")?).await?;
+    let printed = command(&home, "security init d --host broker.internal").succeed().await?;
     let path = |name: &str| home.path().join("d").join(name);
     let users = std::fs::read_to_string(path("users.txt"))?;
     let password = users.trim().strip_prefix("admin=").unwrap();
@@ -100,10 +87,10 @@ async fn init_keeps_secrets_private_and_overwrites_nothing() -> Result<()> {
         }
     }
     assert_eq!(secret_files, 5);
-    fails_with(command(&home, "security init d")?, "nothing is overwritten").await?;
-    succeeded(command(&home, "security init d --if-not-exists")?).await?;
+    fails_with(command(&home, "security init d"), "nothing is overwritten").await?;
+    command(&home, "security init d --if-not-exists").succeed().await?;
     std::fs::remove_file(path("ca.pem"))?;
-    fails_with(command(&home, "security init d --if-not-exists")?, "nothing is overwritten").await?;
+    fails_with(command(&home, "security init d --if-not-exists"), "nothing is overwritten").await?;
     assert!(std::fs::read_to_string(path("users.txt"))? == users && !path("ca.pem").exists());
     Ok(())
 }
@@ -114,35 +101,35 @@ async fn a_user_may_do_what_was_granted_until_it_is_denied_or_revoked() -> Resul
     let (password, home) = (secured.create_user("alice").await?, &secured.home);
     let alice = |line: &str| secured.as_user(("alice", &password), line);
     std::fs::write(home.path().join("record"), "hello")?;
-    fails_with(command(home, "user create alice --generate")?, "already exists").await?;
-    fails_with(alice("acl grant alice --produce *")?, "ALTER on the cluster").await?;
+    fails_with(command(home, "user create alice --generate"), "already exists").await?;
+    fails_with(alice("acl grant alice --produce *"), "ALTER on the cluster").await?;
     secured.admin("acl grant alice --produce orders.* --dry-run").await?;
     // A user who may write to no topic does not get a producer id.
-    fails_with(alice("produce orders.eu record")?, "CLUSTER_AUTHORIZATION_FAILED; the user needs WRITE").await?;
-    fails_with(alice("consume orders.eu")?, "needs an ACL on topic orders.eu").await?;
-    fails_with(alice("consume orders.eu --group billing")?, "TOPIC_AUTHORIZATION_FAILED").await?;
+    fails_with(alice("produce orders.eu record"), "CLUSTER_AUTHORIZATION_FAILED; the user needs WRITE").await?;
+    fails_with(alice("consume orders.eu"), "needs an ACL on topic orders.eu").await?;
+    fails_with(alice("consume orders.eu --group billing"), "TOPIC_AUTHORIZATION_FAILED").await?;
     std::fs::write(home.path().join("typo"), "sasl.pasword=x")?;
-    fails_with(alice("consume orders.eu -F typo")?, "did you mean sasl.password?").await?;
+    fails_with(alice("consume orders.eu -F typo"), "did you mean sasl.password?").await?;
 
     secured.admin("acl grant alice --produce orders.* --consume orders.eu --group billing").await?;
-    succeeded(alice("produce orders.eu record")?).await?;
-    assert_eq!(succeeded(alice("consume orders.eu --group billing --from start -n 1")?).await?, "hello\n");
+    alice("produce orders.eu record").succeed().await?;
+    assert_eq!(alice("consume orders.eu --group billing --from start -n 1").succeed().await?, "hello\n");
     assert_eq!(secured.json("acl list alice --topic orders.eu").await?.as_array().unwrap().len(), 5);
-    let mut kcat = Command::new("kcat");
+    let mut kcat = tool("kcat");
     // Cargo's search path has the tests' own librdkafka, which is built without TLS.
     kcat.env_remove("LD_LIBRARY_PATH");
     kcat.arg("-F").arg(home.path().join(DIRECTORY).join("librdkafka.properties"));
     kcat.args(["-C", "-t", "orders.eu", "-e", "-q"]);
-    assert_eq!(succeeded(kcat).await?, "hello\n");
+    assert_eq!(succeed(&mut kcat).await?, "hello\n");
 
     secured.admin(&format!("topic describe orders.eu -F {DIRECTORY}/librdkafka.properties")).await?;
 
     secured.admin("acl deny * --produce orders.eu --host 127.0.0.1").await?;
-    fails_with(alice("produce orders.eu record")?, "TOPIC_AUTHORIZATION_FAILED").await?;
-    fails_with(command(home, "acl revoke * --denied --produce orders.eu")?, "no such ACL").await?;
+    fails_with(alice("produce orders.eu record"), "TOPIC_AUTHORIZATION_FAILED").await?;
+    fails_with(command(home, "acl revoke * --denied --produce orders.eu"), "no such ACL").await?;
     secured.admin("acl revoke * --denied --produce orders.eu --host 127.0.0.1").await?;
     secured.admin("acl revoke alice --all --dry-run").await?;
-    succeeded(alice("produce orders.eu record")?).await?;
+    alice("produce orders.eu record").succeed().await?;
     secured.admin("acl revoke alice --all").await?;
     assert_eq!(secured.json("acl list").await?, json!([]));
     Ok(())
@@ -159,12 +146,12 @@ async fn a_new_password_replaces_the_old_one_for_every_mechanism() -> Result<()>
     std::fs::write(secured.home.path().join("password"), utf16)?;
     secured.admin("user set-password alice --password-file password --mechanism scram-sha-512").await?;
     for bits in [256, 512] {
-        fails_with(login(&old, bits)?, "was rejected").await?;
-        succeeded(login("new pässword", bits)?).await?;
+        fails_with(login(&old, bits), "was rejected").await?;
+        login("new pässword", bits).succeed().await?;
     }
     secured.admin("user delete alice").await?;
-    fails_with(login("new pässword", 512)?, "was rejected").await?;
-    fails_with(command(&secured.home, "user delete alice")?, "does not exist").await?;
+    fails_with(login("new pässword", 512), "was rejected").await?;
+    fails_with(command(&secured.home, "user delete alice"), "does not exist").await?;
     let users = secured.json("user list").await?;
     assert!(users[0]["name"] == "admin" && users[1].is_null(), "{users}");
     Ok(())
@@ -181,7 +168,7 @@ async fn quotas_are_set_listed_and_deleted() -> Result<()> {
     assert_eq!(secured.json("quota list").await?, json!([default, alice]));
     assert_eq!(secured.json("quota list --client-id batch").await?, json!([default]));
     secured.admin("quota delete --user alice").await?;
-    fails_with(command(&secured.home, "quota delete --user alice")?, "no such quota").await
+    fails_with(command(&secured.home, "quota delete --user alice"), "no such quota").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -191,30 +178,22 @@ async fn a_connector_with_only_its_acls_publishes_exactly_once_across_a_kill() -
     let system: i64 = database.query_one("SELECT system_identifier FROM pg_control_system()", &[]).await?.get(0);
     secured.admin(&format!("acl grant outbox --connector --system-id {system}")).await?;
     secured.admin(&format!("outbox init --apply --postgres {}", postgres.url())).await?;
-    let start = || {
-        let mut connector = sidecar::connector(&postgres, &secured.port.address().to_string(), &[])?;
-        let ca = secured.home.path().join(DIRECTORY).join("ca.pem");
-        connector.env("PILLION_SSL_CA_LOCATION", ca).env("PILLION_SASL_PASSWORD", &password);
-        let settings =
-            "security.protocol=SASL_SSL sasl.mechanism=SCRAM-SHA-256 sasl.username=outbox on.error=dead-letter";
-        connector.args(settings.split(' ').flat_map(|setting| ["--set", setting]));
-        Program::start_silent("pillion cdc", connector)
-    };
-    let insert = async |route: &str, first: u32, last: u32| {
-        let statement = format!(
-            "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload)
-             SELECT gen_random_uuid(), '{route}', 'k', 'Placed', to_jsonb(n) FROM generate_series({first}, {last}) AS n"
-        );
-        database.batch_execute(&statement).await
-    };
-    insert("order", 1, 50).await?;
-    let mut first = start()?;
+    let ca = secured.home.path().join(DIRECTORY).join("ca.pem");
+    let settings = "security.protocol=SASL_SSL sasl.mechanism=SCRAM-SHA-256 sasl.username=outbox on.error=dead-letter";
+    let connector = Pillion::connector(&postgres.url(), &secured.port.address().to_string())
+        .arg("--auto-init")
+        .envs([("PILLION_SSL_CA_LOCATION", ca.as_os_str()), ("PILLION_SASL_PASSWORD", password.as_ref())])
+        .set(settings.split(' '));
+    let insert =
+        async |route: &str, numbers| Rows::of(route).payload_sql("n").numbered(numbers).insert(&database).await;
+    insert("order", 1..=50).await?;
+    let mut first = connector.spawn()?;
     secured.wait_for_records("outbox.event.order", 50, &first).await?;
-    insert("order", 51, 100).await?;
+    insert("order", 51..=100).await?;
     first.kill().await?;
-    insert("not a topic", 0, 0).await?;
-    insert("order", 101, 150).await?;
-    let second = start()?;
+    insert("not a topic", 0..=0).await?;
+    insert("order", 101..=150).await?;
+    let second = connector.spawn()?;
     let records = secured.wait_for_records("outbox.event.order", 150, &second).await?;
     assert_eq!(records, (1..=150).map(|number| format!("{number}\n")).collect::<String>());
     assert_eq!(secured.wait_for_records("outbox.dead-letter", 1, &second).await?.lines().count(), 1);
@@ -222,6 +201,6 @@ async fn a_connector_with_only_its_acls_publishes_exactly_once_across_a_kill() -
     assert!(!denials.to_lowercase().contains("denied"), "{denials}");
 
     let outbox = |line| secured.as_user(("outbox", &password), line);
-    fails_with(outbox("consume outbox.event.order --from start -n 1")?, "TOPIC_AUTHORIZATION_FAILED").await?;
-    fails_with(outbox("topic create other")?, "TOPIC_AUTHORIZATION_FAILED").await
+    fails_with(outbox("consume outbox.event.order --from start -n 1"), "TOPIC_AUTHORIZATION_FAILED").await?;
+    fails_with(outbox("topic create other"), "TOPIC_AUTHORIZATION_FAILED").await
 }

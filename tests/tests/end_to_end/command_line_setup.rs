@@ -3,30 +3,22 @@
 use std::process::Stdio;
 
 use anyhow::{Context, Result};
+use pillion_test_kit::postgres::Rows;
+use pillion_test_kit::{Output, Pillion, wait_for};
 use pillion_test_postgres::{HeldPort, Server};
-use pillion_tests::program::{self, Program};
-use pillion_tests::waiting::{PATIENCE, wait_for};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
-use tokio::time::timeout;
 
-use super::sidecar::{Broker, output};
-
-async fn run(line: &str) -> Result<(i32, String, String)> {
-    timeout(PATIENCE, output(&line.split(' ').collect::<Vec<_>>())).await.context(line.to_owned())?
-}
-
-fn start(line: &str) -> Result<Program> {
-    let mut command = program::command("pillion")?;
-    command.args(line.split(' '));
-    Program::start_silent(line, command)
+async fn run(line: &str) -> Result<Output> {
+    Pillion::new(line).output().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_connection_is_not_retried_unless_that_is_asked_for() -> Result<()> {
     let port = HeldPort::any()?;
     let address = port.address();
-    for command in ["topic list", "group list", "consume t", "produce t", "status", "bench fetch"] {
+    let status = format!("status --console {address}");
+    for command in ["topic list", "group list", "consume t", "produce t", &status, "bench fetch"] {
         let (code, _, error) = run(&format!("{command} -b {address} --timeout 1h")).await?;
         let expected = format!("pillion: connection refused at {address}");
         assert!(code == 1 && error.starts_with(&expected) && error.contains("`pillion broker`"), "{command}: {error}");
@@ -34,7 +26,7 @@ async fn a_refused_connection_is_not_retried_unless_that_is_asked_for() -> Resul
     let (code, _, error) = run(&format!("topic list -b {} --retry --timeout 300ms", address.port())).await?;
     assert!(code == 1 && error.contains(&address.to_string()), "{error}");
 
-    let broker = Broker::start(&[]).await?;
+    let broker = Pillion::server("broker").start().await?;
     assert_eq!(run(&format!("topic list -b {address},{}", broker.address())).await?.0, 0);
     Ok(())
 }
@@ -43,11 +35,10 @@ async fn a_refused_connection_is_not_retried_unless_that_is_asked_for() -> Resul
 async fn consume_waits_for_the_broker_and_the_topic_without_creating_it() -> Result<()> {
     let (port, data) = (HeldPort::any()?, tempfile::tempdir()?);
     let address = port.address();
-    let mut consumer = start(&format!("consume orders --wait -n 1 -b {address}"))?;
-    let mut retrying = start(&format!("topic list --retry --timeout 1h -b {address}"))?;
+    let mut consumer = Pillion::new(&format!("consume orders --wait -n 1 -b {address}")).spawn()?;
+    let mut retrying = Pillion::new(&format!("topic list --retry --timeout 1h -b {address}")).spawn()?;
     consumer.log_with("Waiting for a broker").await?;
-    let _broker =
-        start(&format!("broker --listen {address} --data-dir {} --set ui.listen=none", data.path().display()))?;
+    let _broker = Pillion::server("broker").listen(address).start().await?;
     consumer.log_with("Waiting for topic orders").await?;
     assert!(retrying.ended().await?.success(), "{}", retrying.log());
 
@@ -69,8 +60,8 @@ async fn consume_waits_for_the_broker_and_the_topic_without_creating_it() -> Res
 #[tokio::test(flavor = "multi_thread")]
 async fn doctor_prints_the_database_checks_while_it_waits_for_the_broker() -> Result<()> {
     let (postgres, silent) = (Server::start().await?, TcpListener::bind("127.0.0.1:0").await?);
-    let mut command = program::command("pillion")?;
-    command.args(["doctor", "--postgres", &postgres.url(), "-b", &silent.local_addr()?.to_string()]);
+    let mut command =
+        Pillion::new(&format!("doctor --postgres {} -b {}", postgres.url(), silent.local_addr()?)).command()?;
     let mut doctor = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
     let mut lines = BufReader::new(doctor.stdout.take().context("piped")?).lines();
     let first = lines.next_line().await?.context("a first line")?;
@@ -132,13 +123,9 @@ async fn the_fixes_that_init_prints_are_enough_and_then_it_prints_a_summary() ->
 #[tokio::test(flavor = "multi_thread")]
 async fn run_prints_a_banner_and_names_an_empty_data_directory_beside_a_used_slot() -> Result<()> {
     let (postgres, first, second) = (Server::start().await?, tempfile::tempdir()?, tempfile::tempdir()?);
-    let command = |directory: &std::path::Path, format: &str| -> Result<_> {
-        let mut command = program::command("pillion")?;
-        command.args(["run", "--auto-init", "--postgres", &postgres.url(), "--listen", "0"]);
-        command.args(["--set", "ui.listen=127.0.0.1:0"]).current_dir(directory).env("PILLION_LOG_FORMAT", format);
-        Ok(command)
-    };
-    let mut pillion = Program::start("pillion run", command(first.path(), "human")?).await?;
+    let command = Pillion::new("run --auto-init --listen 0 --set ui.listen=127.0.0.1:0 --postgres").arg(postgres.url());
+    let command = |directory, format| command.clone().current_dir(directory).envs([("PILLION_LOG_FORMAT", format)]);
+    let mut pillion = command(first.path(), "human").start().await?;
     let log = pillion.log_with("  Connector  ").await?;
     let data = first.path().canonicalize()?.join("pillion-data");
     for line in [format!("Kafka           {}", pillion.first_line()), format!("Data directory  {}", data.display())] {
@@ -148,26 +135,23 @@ async fn run_prints_a_banner_and_names_an_empty_data_directory_beside_a_used_slo
     let slot = "SELECT confirmed_flush_lsn::text FROM pg_replication_slots WHERE slot_name = 'pillion' AND active";
     let position = || async { Ok(client.query_opt(slot, &[]).await?.and_then(|row| row.get::<_, Option<String>>(0))) };
     let created = wait_for("the slot", position).await?;
-    let insert =
-        "INSERT INTO outbox (id, aggregatetype, aggregateid, type) VALUES (gen_random_uuid(), 'order', '1', 'T')";
-    client.batch_execute(insert).await?;
+    Rows::of("order").insert(&client).await?;
     wait_for("the slot to advance", || async { Ok(position().await?.filter(|now| *now != created)) }).await?;
     pillion.terminate().await?;
 
     for state in ["was empty", "has no record of this connector"] {
-        let ended = timeout(PATIENCE, command(second.path(), "json")?.output()).await??;
-        let log = String::from_utf8(ended.stderr)?;
+        let (code, stdout, log) = command(second.path(), "json").output().await?;
         let (logs, error) = log.split_once("pillion: the data directory ").context(log.clone())?;
         assert!(error.contains(&format!("pillion-data {state}, but replication slot pillion")), "{error}");
         assert!(logs.contains("pillion started") && logs.lines().all(|line| line.starts_with('{')), "{logs}");
-        assert_eq!((ended.status.code(), String::from_utf8(ended.stdout)?.lines().count()), (Some(1), 1));
+        assert_eq!((code, stdout.lines().count()), (1, 1));
     }
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn status_names_a_connector_that_was_paused_in_the_console() -> Result<()> {
-    let (broker, console) = (Broker::start(&[]).await?, TcpListener::bind("127.0.0.1:0").await?);
+    let (broker, console) = (Pillion::server("broker").start().await?, TcpListener::bind("127.0.0.1:0").await?);
     let properties = std::fs::read_to_string(broker.data().join("meta.properties"))?;
     let overview = serde_json::json!({
         "version": "1",

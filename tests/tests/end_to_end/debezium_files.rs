@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, ensure};
+use pillion_test_kit::Pillion;
 use pillion_test_postgres::Server;
 use pillion_tests::cluster::{Cluster, Kind};
-use pillion_tests::program::{self, Program};
 use serde_json::{Value, json};
 
 use super::consumed::{group_member, read_until};
@@ -57,12 +57,10 @@ async fn read_with(name: &str, content: impl AsRef<[u8]>, flags: &[&str], variab
     std::fs::write(directory.path().join(name), content).unwrap();
     std::fs::write(directory.path().join("secrets"), "role = from-file\n").unwrap();
     std::fs::write(directory.path().join("slot"), "from_directory\n").unwrap();
-    let mut command = program::command("pillion").unwrap();
-    command.current_dir(directory.path()).envs(variables.iter().copied());
-    let output = command.args(["config", "--changed", "--json", "--config", name]).args(flags).output().await.unwrap();
-    let (stdout, stderr) = (String::from_utf8(output.stdout).unwrap(), String::from_utf8(output.stderr).unwrap());
+    let command = Pillion::new("config --changed --json --config").arg(name).args(flags).current_dir(&directory);
+    let (code, stdout, stderr) = command.envs(variables.iter().copied()).output().await.unwrap();
     assert!(!stdout.contains(SECRET) && !stderr.contains(SECRET), "{stdout}{stderr}");
-    let settings = output.status.success().then(|| {
+    let settings = (code == 0).then(|| {
         let text = |value: &Value| value.as_str().unwrap().to_owned();
         let list: Vec<Value> = serde_json::from_str(&stdout).unwrap();
         list.iter().map(|setting| (text(&setting["key"]), text(&setting["value"]))).collect()
@@ -431,10 +429,8 @@ async fn a_connector_continues_from_debeziums_slot_with_its_file() -> Result<()>
     config["producer.override.bootstrap.servers"] = json!(broker.address());
     let file = tempfile::NamedTempFile::new()?;
     std::fs::write(file.path(), json!({"name": "shop", "config": config}).to_string())?;
-    let mut command = program::command("pillion")?;
-    command.args(["cdc", "--adopt-slot", "--set", "on.error=dead-letter", "--postgres", &postgres.url()]);
-    command.arg("--config").arg(file.path());
-    let mut connector = Program::start_silent("pillion cdc", command)?;
+    let connector = Pillion::new("cdc --adopt-slot").set(["on.error=dead-letter", "ui.listen=127.0.0.1:0"]);
+    let mut connector = connector.args(["--postgres", &postgres.url(), "--config"]).arg(file.path()).spawn()?;
 
     let first_of = async |topic: &str| {
         let reader = group_member(&broker.address(), topic, &[topic])?;

@@ -1,19 +1,19 @@
 //! What a newcomer runs first.
 
 use anyhow::{Context, Result};
-use pillion_tests::http::request;
-use pillion_tests::program::{self, Program};
-use pillion_tests::waiting::wait_for;
+use pillion_test_kit::{Pillion, Program, http, program, wait_for};
+
 use tempfile::TempDir;
-use tokio::process::Command;
+
+/// The demo finds the shop beside its own binary.
+fn demo_with_shop() -> Result<Pillion> {
+    program::path("shop")?;
+    Ok(Pillion::new("demo"))
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_demo_shows_its_orders_in_both_styles_and_ends_with_success() -> Result<()> {
-    // The services are looked for beside the demo's own program.
-    program::path("shop")?;
-    let output = program::command("pillion")?.args(["demo", "--once"]).output().await?;
-    let (shown, said) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert!(output.status.success(), "{shown}\n{said}");
+    let shown = demo_with_shop()?.arg("--once").succeed().await?;
     for event in [
         "OrderPlaced",
         "PaymentCompleted",
@@ -42,12 +42,8 @@ const FAULTS: [(&str, &[&str]); 6] = [
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_fault_on_request_is_shown_and_ends_as_it_must() -> Result<()> {
-    program::path("shop")?;
     for (fault, expected) in FAULTS {
-        let arguments = ["demo", "--once", "--fault", fault];
-        let output = program::command("pillion")?.args(arguments).output().await?;
-        let (shown, said) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-        assert!(output.status.success(), "{fault}:\n{shown}\n{said}");
+        let shown = demo_with_shop()?.args(["--once", "--fault", fault]).succeed().await?;
         for text in expected {
             assert!(shown.contains(text), "{fault}: {text} is not shown:\n{shown}");
         }
@@ -57,13 +53,9 @@ async fn each_fault_on_request_is_shown_and_ends_as_it_must() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_demo_that_fails_says_at_what_with_which_fault_and_what_postgres_said() -> Result<()> {
-    program::path("shop")?;
     let occupied = std::net::TcpListener::bind("127.0.0.1:0")?;
     let address = occupied.local_addr()?.to_string();
-    let arguments = ["demo", "--once", "--fault=db-paused", "--listen", &address];
-    let output = program::command("pillion")?.args(arguments).output().await?;
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success());
+    let said = demo_with_shop()?.args(["--once", "--fault=db-paused", "--listen", &address]).fail().await?;
     for text in [
         "--fault=db-paused` failed while starting the broker and the connectors",
         &address,
@@ -84,13 +76,8 @@ fn install_alone() -> Result<TempDir> {
     Ok(directory)
 }
 
-fn demo_in(directory: &TempDir) -> Result<Command> {
-    let mut command = Command::new(directory.path().join("pillion"));
-    for (name, _) in program::command("pillion")?.as_std().get_envs() {
-        command.env_remove(name);
-    }
-    command.arg("demo").current_dir(directory.path()).kill_on_drop(true);
-    Ok(command)
+fn demo_in(directory: &TempDir) -> Pillion {
+    Pillion::new("demo").binary(directory.path().join("pillion")).current_dir(directory)
 }
 
 /// Waits until the demo has finished its orders, and returns the `host:port` and the rest of the URL to open.
@@ -104,7 +91,7 @@ async fn address_to_open(demo: &Program) -> Result<(String, String)> {
 #[tokio::test(flavor = "multi_thread")]
 async fn without_the_shop_the_demo_shows_the_built_in_flow_and_its_trace() -> Result<()> {
     let directory = install_alone()?;
-    let mut demo = Program::start("pillion demo", demo_in(&directory)?).await?;
+    let mut demo = demo_in(&directory).start().await?;
     let (console, page) = address_to_open(&demo).await?;
     let shown = demo.log();
     assert_eq!(shown.matches("  OrderPlaced ").count(), 2, "{shown}");
@@ -113,7 +100,7 @@ async fn without_the_shop_the_demo_shows_the_built_in_flow_and_its_trace() -> Re
         rest = rest.split_once(text).with_context(|| format!("{text} is missing or out of order:\n{shown}"))?.1;
     }
     let trace_id = page.strip_prefix("#/traces/").context("the address opens a trace")?;
-    let trace = request(&console, "GET", &format!("/api/trace?id={trace_id}"), &[], None).await?;
+    let trace = http::get(&console, &format!("/api/trace?id={trace_id}")).await?;
     assert_eq!(trace.body["services"], serde_json::json!(["orders", "pillion", "shipping"]), "{}", trace.text);
     demo.terminate().await
 }
@@ -125,11 +112,8 @@ async fn the_built_in_flow_runs_again_on_kept_data_and_without_tracing() -> Resu
     let data = tempfile::tempdir()?;
     std::fs::set_permissions(data.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
     for last_order in ["order 3 ", "order 6 "] {
-        let mut command = demo_in(&directory)?;
-        let output = command.args(["--once", "--data-dir"]).arg(data.path()).env("OTEL_SDK_DISABLED", "true").output();
-        let output = output.await?;
-        let shown = String::from_utf8_lossy(&output.stdout);
-        assert!(output.status.success(), "{shown}\n{}", String::from_utf8_lossy(&output.stderr));
+        let demo = demo_in(&directory).args(["--once", "--data-dir"]).arg(data.path());
+        let shown = demo.envs([("OTEL_SDK_DISABLED", "true")]).succeed().await?;
         assert!(shown.contains(last_order) && !shown.contains("outbox relay"), "{shown}");
     }
     Ok(())
@@ -139,9 +123,7 @@ async fn the_built_in_flow_runs_again_on_kept_data_and_without_tracing() -> Resu
 async fn flags_that_need_the_shop_say_how_to_install_it() -> Result<()> {
     let directory = install_alone()?;
     for flag in ["--fault=poison", "--services-dir=."] {
-        let output = demo_in(&directory)?.args(["--once", flag]).output().await?;
-        let error = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(1), "{error}");
+        let error = demo_in(&directory).args(["--once", flag]).fail().await?;
         assert!(error.contains("`shop` binary is not in") && error.contains("cargo install"), "{error}");
     }
     Ok(())
@@ -149,12 +131,9 @@ async fn flags_that_need_the_shop_say_how_to_install_it() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_shop_links_to_the_console_and_polling_creates_no_traces() -> Result<()> {
-    program::path("shop")?;
-    let mut command = program::command("pillion")?;
-    command.arg("demo");
-    let mut demo = Program::start("pillion demo", command).await?;
+    let mut demo = demo_with_shop()?.start().await?;
     let (shop, _) = address_to_open(&demo).await?;
-    let get = async |address: &str, path: &str| anyhow::Ok(request(address, "GET", path, &[], None).await?.body);
+    let get = async |address: &str, path: &str| anyhow::Ok(http::get(address, path).await?.body);
     let links = get(&shop, "/links").await?;
     let console = links["consoleUrl"].as_str().and_then(|url| url.split('/').nth(2)).context("a console URL")?;
     assert_eq!(links["traceUrl"], format!("http://{console}/#/traces/{{traceId}}"));
@@ -164,12 +143,12 @@ async fn the_shop_links_to_the_console_and_polling_creates_no_traces() -> Result
     let order = format!("/orders/{}", orders["orders"][0]["orderId"].as_str().context("an order ID")?);
     let polled = ["/", "/healthz", "/sagas?state=stuck", "/customers/guest/orders", &order];
     for path in polled {
-        assert_eq!(request(&shop, "GET", path, &[], None).await?.status, 200, "{path}");
+        assert_eq!(http::get(&shop, path).await?.status, 200, "{path}");
     }
     // A read with a trace context is traced. Once those spans have arrived, any spans of the polls have arrived too.
     let trace_id = "4bf92f3577b34da6a3ce929d0e0e4736";
     for path in polled {
-        request(&shop, "GET", path, &[&format!("traceparent: 00-{trace_id}-00f067aa0ba902b7-01")], None).await?;
+        http::request(&shop, "GET", path, &[&format!("traceparent: 00-{trace_id}-00f067aa0ba902b7-01")], None).await?;
     }
     wait_for("the traced reads", || async {
         let trace = get(console, &format!("/api/trace?id={trace_id}")).await?;
@@ -188,14 +167,11 @@ async fn the_shop_links_to_the_console_and_polling_creates_no_traces() -> Result
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_idle_shop_has_no_consumer_lag() -> Result<()> {
-    program::path("shop")?;
-    let mut command = program::command("pillion")?;
-    command.arg("demo");
-    let mut demo = Program::start("pillion demo", command).await?;
+    let mut demo = demo_with_shop()?.start().await?;
     let output = demo.log_with("\nOpen http://").await?;
     let console = output.lines().find_map(|line| line.strip_prefix("Console  http://")).context("a console URL")?;
     wait_for("all six groups to have lag 0", || async {
-        let listing = request(console, "GET", "/api/groups", &[], None).await?.body;
+        let listing = http::get(console, "/api/groups").await?.body;
         let groups = listing["groups"].as_array().context("a list of groups")?;
         Ok((groups.iter().filter(|group| group["lag"] == 0).count() == 6).then_some(()))
     })

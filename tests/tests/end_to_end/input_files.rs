@@ -5,11 +5,8 @@ mod kafka;
 mod produce;
 mod secrets;
 
-use std::process::Stdio;
-
-use pillion_tests::program;
+use pillion_test_kit::Pillion;
 use serde_json::Value;
-use tokio::io::AsyncWriteExt;
 
 /// A run of `pillion` in a directory of its own.
 #[derive(Default)]
@@ -30,15 +27,9 @@ impl Run<'_> {
     async fn pillion(&self, arguments: &[&str]) -> Outcome {
         let directory = tempfile::tempdir().unwrap();
         self.files.iter().for_each(|(name, content)| std::fs::write(directory.path().join(name), content).unwrap());
-        let mut command = program::command("pillion").unwrap();
-        command.env_clear().envs(self.variables.iter().copied()).current_dir(directory.path()).args(arguments);
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
-        let mut stdin = child.stdin.take().unwrap();
-        // The program may end before it has read everything.
-        let write = async move { drop(stdin.write_all(self.input).await) };
-        let output = tokio::join!(write, child.wait_with_output()).1.unwrap();
-        let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-        Outcome { code: output.status.code().unwrap(), stdout: text(&output.stdout), stderr: text(&output.stderr) }
+        let command = Pillion::default().args(arguments).env_clear().envs(self.variables.iter().copied());
+        let (code, stdout, stderr) = command.current_dir(&directory).input(self.input).output().await.unwrap();
+        Outcome { code, stdout, stderr }
     }
 
     /// `pillion config`, with the first file as the configuration.

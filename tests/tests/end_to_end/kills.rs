@@ -6,21 +6,20 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::Result;
+use pillion_test_kit::postgres::{connect, until_streaming};
+use pillion_test_kit::{Pillion, Program, Running, wait_for};
 use pillion_test_postgres::Server;
-use pillion_tests::program::Program;
-use pillion_tests::waiting::wait_for;
 use tokio::task::JoinHandle;
 use uuid::Uuid;
 
 use super::consumed::{group_member, read_until};
-use super::sidecar::{Broker, connector};
 
 /// Rows before and after each kill.
 const ROWS: usize = 150;
 
 struct Scene {
     postgres: Server,
-    broker: Broker,
+    broker: Running,
     connector: Program,
     writer: Writer,
 }
@@ -53,11 +52,10 @@ async fn write(url: String, stop: Arc<AtomicBool>, count: Arc<std::sync::atomic:
     let mut committed = Vec::new();
     while !stop.load(Ordering::Relaxed) {
         // Postgres may be away: then there is nothing to remember.
-        let Ok((client, connection)) = tokio_postgres::connect(&url, tokio_postgres::NoTls).await else {
+        let Ok(client) = connect(&url).await else {
             tokio::time::sleep(Duration::from_millis(50)).await;
             continue;
         };
-        tokio::spawn(connection);
         while !stop.load(Ordering::Relaxed) {
             let id = Uuid::new_v4();
             let insert = "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload)
@@ -77,14 +75,9 @@ async fn write(url: String, stop: Arc<AtomicBool>, count: Arc<std::sync::atomic:
 impl Scene {
     async fn set() -> Result<Self> {
         let postgres = Server::start().await?;
-        let broker = Broker::start(&[]).await?;
-        let connector = Program::start_silent("pillion cdc", connector(&postgres, broker.address(), &[])?)?;
-        let client = postgres.connect().await?;
-        wait_for("the outbox table", || async {
-            let there = "SELECT 1 FROM pg_replication_slots WHERE active AND NOT temporary AND to_regclass('outbox') IS NOT NULL";
-            Ok(client.query_opt(there, &[]).await?)
-        })
-        .await?;
+        let broker = Pillion::server("broker").start().await?;
+        let connector = Pillion::connector(&postgres.url(), broker.address()).arg("--auto-init").spawn()?;
+        until_streaming(&postgres.connect().await?, 1).await?;
         let writer = Writer::start(postgres.url());
         Ok(Self { postgres, broker, connector, writer })
     }
@@ -123,8 +116,8 @@ async fn a_killed_connector_goes_on_where_it_was() -> Result<()> {
     for _ in 0..2 {
         scene.rows_written(ROWS).await?;
         scene.connector.kill().await?;
-        let command = connector(&scene.postgres, scene.broker.address(), &[])?;
-        scene.connector = Program::start_silent("pillion cdc", command)?;
+        scene.connector =
+            Pillion::connector(&scene.postgres.url(), scene.broker.address()).arg("--auto-init").spawn()?;
     }
     scene.end().await
 }
@@ -134,7 +127,7 @@ async fn a_killed_broker_loses_no_row() -> Result<()> {
     let mut scene = Scene::set().await?;
     for _ in 0..2 {
         scene.rows_written(ROWS).await?;
-        scene.broker.program.kill().await?;
+        scene.broker.kill().await?;
         scene.rows_written(ROWS / 3).await?;
         scene.broker.restart().await?;
     }

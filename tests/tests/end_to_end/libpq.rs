@@ -3,15 +3,12 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
+use pillion_test_kit::postgres::{connect, until_streaming};
+use pillion_test_kit::{Pillion, wait_for};
 use pillion_test_postgres::{HeldPort, Server};
-use pillion_tests::program;
-use pillion_tests::waiting::{PATIENCE, wait_for};
-use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
-use tokio::time::timeout;
 
 /// Makes a server log the user, database and application name of each session.
 const LOGGING: [&str; 2] = ["log_connections=on", "log_line_prefix="];
@@ -42,8 +39,7 @@ async fn sessions(
 async fn compare(text: &str, variables: &str, home: &Path, servers: &[&Server]) -> Result<bool> {
     let mut psql = Command::new(servers[0].binaries().join("psql"));
     psql.args(["-Xw", "-c", "create temporary table written ()", "-d", text]);
-    let mut pillion = program::command("pillion")?;
-    pillion.args(["outbox", "init", "--apply", "--postgres", text]);
+    let pillion = Pillion::new("outbox init --apply --postgres").arg(text).command()?;
     let expected = sessions(psql, variables, home, servers).await?;
     let found = sessions(pillion, variables, home, servers).await?;
     ensure!(found == expected, "{variables} {text}: pillion {found:?}, psql {expected:?}");
@@ -117,22 +113,10 @@ async fn target_session_attrs_chooses_the_host_that_psql_chooses() -> Result<()>
 
 #[tokio::test(flavor = "multi_thread")]
 async fn variables_do_not_apply_to_the_embedded_server() -> Result<()> {
-    let mut command = program::command("pillion")?;
-    command.args(["dev", "--listen", "127.0.0.1:0", "--set", "ui.listen=none"]);
-    command.envs([("PGSSLMODE", "verify-full"), ("PGSERVICE", "missing"), ("PGOPTIONS", "-c nonsense=1")]);
-    let mut dev = command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
-    let mut lines = BufReader::new(dev.stdout.take().context("standard output is piped")?).lines();
-    let url = loop {
-        let line = timeout(PATIENCE, lines.next_line()).await??.context("pillion dev ended")?;
-        if let Some(url) = line.strip_prefix("PostgreSQL  ") {
-            break url.to_owned();
-        }
-    };
-    let (client, connection) = tokio_postgres::connect(&url, tokio_postgres::NoTls).await?;
-    tokio::spawn(connection);
-    wait_for("the stream", || async {
-        Ok(client.query("select from pg_replication_slots where active", &[]).await?.pop())
-    })
-    .await?;
-    Ok(dev.kill().await?)
+    let variables = [("PGSSLMODE", "verify-full"), ("PGSERVICE", "missing"), ("PGOPTIONS", "-c nonsense=1")];
+    let mut dev = Pillion::new("dev --listen 127.0.0.1:0 --set ui.listen=none").envs(variables).start().await?;
+    let log = dev.log_with("PostgreSQL  ").await?;
+    let url = log.lines().find_map(|line| line.strip_prefix("PostgreSQL  ")).context("the database URL")?;
+    until_streaming(&connect(url).await?, 1).await?;
+    dev.kill().await
 }

@@ -3,21 +3,12 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use pillion_tests::program::{self, Program};
-
-use super::sidecar::output;
+use pillion_test_kit::{Pillion, output};
 
 /// Runs a broker on `data`, writes one record to topic `t`, and stops it cleanly.
 async fn write_directory(data: &Path, value: &str) -> Result<()> {
-    let mut command = program::command("pillion")?;
-    command.args(["broker", "--listen", "127.0.0.1:0", "--set=ui.listen=none", "--set=log.min.free.bytes=0"]);
-    command.arg("--data-dir").arg(data);
-    let mut broker = Program::start("pillion broker", command).await?;
-    let input = data.with_extension("input");
-    std::fs::write(&input, value)?;
-    let mut produce = program::command("pillion")?;
-    produce.args(["produce", "t", "--bootstrap", broker.first_line()]).stdin(std::fs::File::open(input)?);
-    ensure!(produce.spawn()?.wait().await?.success(), "{}", broker.log());
+    let mut broker = Pillion::server("broker").data(data).start().await?;
+    broker.cli("produce t").input(value).succeed().await.with_context(|| broker.log())?;
     broker.terminate().await
 }
 
@@ -45,14 +36,10 @@ async fn consume_ends_with_an_error_at_a_damaged_batch() -> Result<()> {
     let parent = tempfile::tempdir()?;
     let data = parent.path().join("data");
     write_directory(&data, "first\n").await?;
-    let mut command = program::command("pillion")?;
-    command.args(["broker", "--listen", "127.0.0.1:0", "--set=ui.listen=none", "--set=log.min.free.bytes=0"]);
-    command.arg("--data-dir").arg(&data);
-    let broker = Program::start("pillion broker", command).await?;
+    let broker = Pillion::server("broker").data(&data).start().await?;
     let segment = std::fs::File::options().write(true).open(data.join("t-0/00000000000000000000.log"))?;
     std::os::unix::fs::FileExt::write_all_at(&segment, &[0x40], 5)?;
-    let consume = ["consume", "t", "-o", "start", "--exit-at-end", "--bootstrap", broker.first_line()];
-    let (code, stdout, stderr) = tokio::time::timeout(pillion_tests::waiting::PATIENCE, output(&consume)).await??;
+    let (code, stdout, stderr) = broker.cli("consume t -o start --exit-at-end").output().await?;
     ensure!(code == 1 && stdout.is_empty() && stderr.contains("cannot read t-0 at offset 0"), "{stdout}{stderr}");
     Ok(())
 }

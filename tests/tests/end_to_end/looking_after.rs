@@ -1,22 +1,17 @@
 //! An outbox in its life, from the command line: looked at, pruned, and published again to a cluster that lost it.
 
 use anyhow::{Context, Result, ensure};
+use pillion_test_kit::{Pillion, wait_for};
 use pillion_test_postgres::Server;
 use pillion_tests::cluster::{Cluster, Kind};
-use pillion_tests::program::{self, Program};
-use pillion_tests::waiting::wait_for;
 use serde_json::Value;
 
 use super::consumed::{group_member, read_until};
-use super::sidecar::connector;
 
 /// Runs one of the commands about this database and broker.
 async fn pillion(postgres: &Server, broker: &str, arguments: &[&str]) -> Result<(bool, String, String)> {
-    let mut command = program::command("pillion")?;
-    command.args(arguments).args(["--postgres", &postgres.url(), "--bootstrap", broker]);
-    let output = command.output().await?;
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    Ok((output.status.success(), text(&output.stdout), text(&output.stderr)))
+    let command = Pillion::default().args(arguments).args(["--postgres", &postgres.url(), "--bootstrap", broker]);
+    command.output().await.map(|(code, stdout, stderr)| (code == 0, stdout, stderr))
 }
 
 async fn json(postgres: &Server, broker: &str, arguments: &[&str]) -> Result<Value> {
@@ -43,7 +38,7 @@ async fn an_outbox_is_looked_at_pruned_and_published_again() -> Result<()> {
     let (has_slot, _, stderr) = pillion(&postgres, &address, &["outbox", "status"]).await?;
     ensure!(!has_slot && stderr.contains("does not exist"), "{stderr}");
 
-    let mut relay = Program::start_silent("pillion cdc", connector(&postgres, &address, &[])?)?;
+    let mut relay = Pillion::connector(&postgres.url(), &address).arg("--auto-init").spawn()?;
     wait_for("the connector", || async {
         let ready = json(&postgres, &address, &["doctor", "--json"]).await?;
         Ok((ready["ready"] == true && ready.to_string().contains("is in use by")).then_some(()))
@@ -97,10 +92,7 @@ async fn the_doctor_says_what_is_wrong_with_the_cluster_and_leaves_no_topic_ther
     let postgres = Server::start().await?;
     let mut broker = Cluster::start(&Kind::first()?).await?;
     let address = broker.address();
-    let init = ["outbox", "init", "--apply"];
-    let mut command = program::command("pillion")?;
-    let output = command.args(init).args(["--postgres", &postgres.url()]).output().await?;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    Pillion::new("outbox init --apply --postgres").arg(postgres.url()).succeed().await?;
     let (is_well, stdout, stderr) = pillion(&postgres, &address, &["doctor"]).await?;
     ensure!(is_well, "{stdout}{stderr}");
 
@@ -110,9 +102,7 @@ async fn the_doctor_says_what_is_wrong_with_the_cluster_and_leaves_no_topic_ther
     ensure!(!is_well && stdout.contains(expected), "{stdout}");
     let (_, stdout, _) = pillion(&postgres, &address, &["doctor", "--set", "delivery=at-least-once"]).await?;
     ensure!(stdout.contains("not needed: delivery is at-least-once"), "{stdout}");
-    let mut command = program::command("pillion")?;
-    let topics = command.args(["topic", "list", "-b", &address]).output().await?;
-    let topics = String::from_utf8(topics.stdout)?;
+    let topics = Pillion::new("topic list -b").arg(&address).succeed().await?;
     ensure!(!topics.contains("doctor"), "{topics}");
 
     broker.kill().await?;
@@ -127,11 +117,10 @@ async fn the_doctor_says_what_is_wrong_with_the_cluster_and_leaves_no_topic_ther
 async fn pruning_every_second_goes_on_over_what_fails_until_it_is_told_to_stop() -> Result<()> {
     let mut postgres = Server::start().await?;
     let broker = Cluster::start(&Kind::first()?).await?;
-    let relay = Program::start_silent("pillion cdc", connector(&postgres, &broker.address(), &[])?)?;
-    let mut command = program::command("pillion")?;
-    command.args(["outbox", "prune", "--older-than", "1d", "--every", "1s", "--postgres", &postgres.url()]);
+    let relay = Pillion::connector(&postgres.url(), &broker.address()).arg("--auto-init").spawn()?;
+
     // The table and the slot may not be there yet: that is said, and tried again.
-    let mut prune = Program::start_silent("pillion outbox prune", command)?;
+    let mut prune = Pillion::new("outbox prune --older-than 1d --every 1s --postgres").arg(postgres.url()).spawn()?;
     for _ in 0..2 {
         wait_for("the row to be removed", || async {
             let client = postgres.connect().await?;

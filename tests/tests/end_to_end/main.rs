@@ -37,7 +37,6 @@ mod saga;
 mod secured;
 mod several_connectors;
 mod shop;
-mod sidecar;
 mod tool_limits;
 mod trace;
 mod transactions;

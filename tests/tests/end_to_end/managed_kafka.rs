@@ -4,15 +4,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use pillion_client::{Client, ClientConfig, ConfigResource, NewTopic, ProducerConfig, ProducerRecord};
+use pillion_test_kit::postgres::Rows;
+use pillion_test_kit::{PATIENCE, Pillion, Program, wait_for};
 use pillion_test_postgres::Server;
 use pillion_tests::cluster::{Cluster, Kind};
-use pillion_tests::program::{self, Program};
 use pillion_tests::proxy::Restrictions;
 use pillion_tests::reader::Reader;
-use pillion_tests::waiting::{PATIENCE, wait_for};
 use pillion_tests::writers;
 use serde_json::Value;
-use tokio::process::Command;
 
 const PARTITIONS: i32 = 4;
 
@@ -32,43 +31,31 @@ impl Setup {
         broker.proxy.restrict(restrictions);
         let reader = Reader::of(&broker.address(), PARTITIONS)?;
         let setup = Setup { postgres, broker, reader, settings: settings.to_vec(), rows: 0 };
-        let mut init = program::command("pillion")?;
-        init.args(["outbox", "init", "--apply", "--postgres", &setup.postgres.url()]);
-        let output = init.args(settings.iter().flat_map(|setting| ["--set", setting])).output().await?;
-        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        Pillion::new("outbox init --apply --postgres").arg(setup.postgres.url()).set(settings).succeed().await?;
         Ok(setup)
     }
 
-    fn command(&self, arguments: &[&str], settings: &[&str]) -> Result<Command> {
-        let mut command = program::command("pillion")?;
-        command.args(arguments).args(["--postgres", &self.postgres.url()]);
-        command.args(["--bootstrap", &self.broker.proxy.address().to_string()]);
-        command.args(["--set", &format!("topic.creation.default.partitions={PARTITIONS}")]);
-        command.args(self.settings.iter().chain(settings).flat_map(|setting| ["--set", setting]));
-        Ok(command)
+    fn command(&self, arguments: &[&str], settings: &[&str]) -> Pillion {
+        let addresses = ["--postgres", &self.postgres.url(), "--bootstrap", &self.broker.proxy.address().to_string()];
+        let partitions = format!("topic.creation.default.partitions={PARTITIONS}");
+        Pillion::default().args(arguments).args(addresses).set([partitions]).set(&self.settings).set(settings)
     }
 
     fn connector(&self, settings: &[&str]) -> Result<Program> {
-        Program::start_silent("pillion cdc", self.command(&["cdc"], settings)?)
+        self.command(&["cdc"], settings).set(["ui.listen=127.0.0.1:0"]).spawn()
     }
 
     async fn json(&self, arguments: &[&str], settings: &[&str]) -> Result<Value> {
-        let output = self.command(arguments, settings)?.arg("--json").output().await?;
-        let document: Value = serde_json::from_slice(&output.stdout)
-            .with_context(|| String::from_utf8_lossy(&output.stderr).into_owned())?;
-        Ok(document[0].clone())
+        let (_, stdout, stderr) = self.command(arguments, settings).arg("--json").output().await?;
+        Ok(serde_json::from_str::<Value>(&stdout).context(stderr)?[0].take())
     }
 
     /// Inserts rows with payloads of about `bytes` in one transaction.
     async fn insert(&mut self, rows: u32, bytes: usize) -> Result<()> {
-        let (first, last) = (self.rows + 1, self.rows + rows);
-        self.rows = last;
-        let insert = format!(
-            "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload)
-             SELECT gen_random_uuid(), 'order', (n % 16)::text, 'Placed', jsonb_build_object('number', n, 'padding', repeat('x', {bytes}))
-             FROM generate_series({first}, {last}) AS n"
-        );
-        Ok(self.postgres.connect().await?.batch_execute(&insert).await?)
+        let payload = format!("jsonb_build_object('number', n, 'padding', repeat('x', {bytes}))");
+        let new = Rows::of("order").key_sql("n % 16").payload_sql(&payload).numbered(self.rows + 1..=self.rows + rows);
+        self.rows += rows;
+        new.insert(&self.postgres.connect().await?).await
     }
 
     /// Waits until every row has arrived once and in order.

@@ -1,13 +1,13 @@
 //! examples/minimal-saga on `pillion dev`, as its README runs it.
 
 use anyhow::{Context, Result, ensure};
-use pillion_tests::http::request;
+use pillion_test_kit::http::request;
+use pillion_test_kit::postgres::connect;
+use pillion_test_kit::{Pillion, Program, program, wait_for};
 use pillion_tests::otlp::{OtlpReceiver, ReceivedSpan};
-use pillion_tests::program::{self, Program};
-use pillion_tests::waiting::wait_for;
 use serde_json::json;
 use tokio::process::Command;
-use tokio_postgres::{Client, NoTls};
+use tokio_postgres::Client;
 
 const TRACE_ID: u128 = 0x4bf9_2f35_77b3_4da6_a3ce_929d_0e0e_4736;
 const CALLER_SPAN_ID: u64 = 0x00f0_67aa_0ba9_02b7;
@@ -44,8 +44,7 @@ impl Environment {
         let output = pillion.log_with("postgres://").await?;
         let url = output.split_whitespace().find(|word| word.starts_with("postgres://"));
         let database_url = url.context("pillion dev prints its database URL")?.to_owned();
-        let (database, connection) = tokio_postgres::connect(&database_url, NoTls).await?;
-        tokio::spawn(connection);
+        let database = connect(&database_url).await?;
         let streaming = "SELECT FROM pg_stat_replication WHERE state = 'streaming'";
         wait_for("the connector to stream", || async { Ok(database.query(streaming, &[]).await?.pop()) }).await?;
         Ok(Self { pillion, database_url, database, collector })
@@ -74,11 +73,8 @@ impl Environment {
     }
 
     async fn rewind(&self, group: &str, topic: &str) -> Result<()> {
-        let mut command = program::command("pillion")?;
-        command.args(["group", "reset-offsets", group, "--topic", topic, "--to", "start", "--execute"]);
-        let output = command.args(["--bootstrap", self.pillion.first_line()]).output().await?;
-        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        Ok(())
+        let reset = format!("group reset-offsets {group} --topic {topic} --to start --execute --bootstrap");
+        Pillion::new(&reset).arg(self.pillion.first_line()).succeed().await.map(drop)
     }
 }
 

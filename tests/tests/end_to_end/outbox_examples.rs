@@ -3,14 +3,11 @@
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
+use pillion_test_kit::postgres::{Rows, until_streaming};
+use pillion_test_kit::{PATIENCE, Pillion, Running, program, succeed, tool};
 use pillion_test_postgres::Server;
-use pillion_tests::program::{self, Program};
-use pillion_tests::waiting::{PATIENCE, wait_for};
-use tempfile::TempDir;
-use tokio::process::Command;
 use tokio::time::timeout;
 use tokio_postgres::Client;
 
@@ -25,8 +22,7 @@ const TOPIC: &str = "outbox.event.order";
 struct Shop {
     postgres: Server,
     database: Client,
-    pillion: Program,
-    _data: TempDir,
+    pillion: Running,
 }
 
 impl Shop {
@@ -37,18 +33,10 @@ impl Shop {
         for file in before {
             run_sql(&database, file).await?;
         }
-        let data = tempfile::tempdir()?;
-        let mut command = program::command("pillion")?;
-        command.args(["run", "--listen", "127.0.0.1:0", "--auto-init", "--set", "num.partitions=3"]);
-        command.args(["--postgres", &postgres.url()]).arg("--data-dir").arg(data.path());
-        let pillion = Program::start("pillion run", command).await?;
-        wait_for("the connector to stream", || async {
-            let streaming =
-                database.query("SELECT FROM pg_replication_slots WHERE active AND NOT temporary", &[]).await?;
-            Ok((!streaming.is_empty()).then_some(()))
-        })
-        .await?;
-        Ok(Self { postgres, database, pillion, _data: data })
+        let pillion = Pillion::server("run --auto-init --set num.partitions=3 --postgres").arg(postgres.url());
+        let pillion = pillion.start().await?;
+        until_streaming(&database, 1).await?;
+        Ok(Self { postgres, database, pillion })
     }
 
     fn broker(&self) -> &str {
@@ -57,11 +45,9 @@ impl Shop {
 
     /// Everything published of orders by now: what was committed before `marker` is there when that is.
     async fn published(&self, marker: &str) -> Result<Vec<Consumed>> {
-        let insert =
-            "INSERT INTO outbox (id, aggregatetype, aggregateid, type) VALUES (gen_random_uuid(), 'marker', $1, '')";
         // Twice: partitions show a transaction one after the other, but all of them before the next transaction.
         for marker in [marker, &format!("{marker}-again")] {
-            self.database.execute(insert, &[&marker]).await?;
+            Rows::of("marker").key(marker).insert(&self.database).await?;
             let markers = group_member(self.broker(), marker, &["outbox.event.marker"])?;
             read_until(&markers, |records| records.iter().any(|record| record.key.as_deref() == Some(marker)))
                 .await
@@ -91,13 +77,8 @@ type Line = (String, String);
 /// Runs a program to its end.
 async fn run(words: &[String], arguments: &[&str]) -> Result<Vec<Line>> {
     let (program, rest) = words.split_first().context("a command has a first word")?;
-    let mut command = Command::new(program);
-    command.args(rest).args(arguments).stdin(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
-    let output =
-        timeout(PATIENCE, command.output()).await.with_context(|| format!("{words:?} {arguments:?} hangs"))??;
-    let errors = String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{words:?} {arguments:?} ended with {}:\n{errors}", output.status);
-    let lines = String::from_utf8(output.stdout)?;
+    let lines = timeout(PATIENCE, succeed(tool(program).args(rest).args(arguments))).await;
+    let lines = lines.with_context(|| format!("{words:?} {arguments:?} hangs"))??;
     let pair = |line: &str| line.split_once('\t').map(|(id, traceparent)| (id.to_owned(), traceparent.to_owned()));
     lines.lines().map(|line| pair(line).with_context(|| format!("{words:?} printed {line:?}"))).collect()
 }
@@ -137,22 +118,17 @@ async fn check(words: &[String], is_traced: bool) -> Result<()> {
 
 /// Builds a program by its script, which fetches what it needs. One at a time: two are built in one folder.
 async fn built(kind: &str) -> Result<Vec<String>> {
-    static BUILDING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
-    let _alone = BUILDING.lock().await;
+    // A file lock, because tests may be separate processes.
     let script = examples().join("build.sh");
-    let output = Command::new(&script).arg(kind).stderr(Stdio::inherit()).output().await?;
-    ensure!(output.status.success(), "{} {kind} ended with {}", script.display(), output.status);
-    Ok(String::from_utf8(output.stdout)?.lines().map(str::to_owned).collect())
+    let lock = std::fs::File::open(&script)?;
+    let _lock = tokio::task::spawn_blocking(move || lock.lock().map(|()| lock)).await??;
+    Ok(succeed(tool(script).arg(kind)).await?.lines().map(str::to_owned).collect())
 }
 
 /// A Python that has the distribution's psycopg and confluent-kafka; OpenTelemetry it may have or not.
 async fn python() -> Option<(String, bool)> {
     for python in ["/usr/bin/python3", "python3"] {
-        let imports = |modules: &'static str| async move {
-            let mut command = Command::new(python);
-            command.args(["-c", modules]).stderr(Stdio::null());
-            command.status().await.is_ok_and(|status| status.success())
-        };
+        let imports = async |modules| succeed(tool(python).args(["-c", modules])).await.is_ok();
         if imports("import psycopg, confluent_kafka").await {
             return Some((python.to_owned(), imports("import opentelemetry.sdk.trace").await));
         }

@@ -3,74 +3,30 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use pillion_test_kit::postgres::Rows;
+use pillion_test_kit::{Pillion, Running, http, output, wait_for};
 use pillion_test_postgres::Server;
-use pillion_tests::program::{self, Program};
-use pillion_tests::waiting::wait_for;
-use serde_json::Value;
-use tempfile::TempDir;
-use tokio_postgres::Client;
 
-use super::console::{console, get, post};
-use super::sidecar::output;
-
-/// `pillion run` with `on.failure=pause`.
-pub(super) struct Running {
-    pub(super) program: Program,
-    pub(super) console: String,
-    _data: TempDir,
+/// Starts `pillion run` with `on.failure=pause`.
+pub(super) async fn start(postgres: &Server, arguments: &[&str]) -> Result<Running> {
+    Pillion::server("run --set=on.failure=pause").args(["--postgres", &postgres.url()]).args(arguments).start().await
 }
 
-impl Running {
-    pub(super) async fn start(postgres: &Server, arguments: &[&str]) -> Result<Running> {
-        let data = tempfile::tempdir()?;
-        let mut command = program::command("pillion")?;
-        command.args(["run", "--postgres", &postgres.url(), "--listen", "127.0.0.1:0", "--set=on.failure=pause"]);
-        command.args(["--set=ui.listen=127.0.0.1:0", "--set=log.min.free.bytes=0", "--data-dir"]).arg(data.path());
-        command.args(arguments);
-        let program = Program::start("pillion run", command).await?;
-        Ok(Running { console: console(&program).await?, program, _data: data })
-    }
-
-    /// Runs a command against its broker, and returns the standard output.
-    pub(super) async fn command(&self, arguments: &[&str]) -> Result<String> {
-        let (code, stdout, stderr) = output(&[arguments, &["--bootstrap", self.program.first_line()]].concat()).await?;
-        ensure!(code == 0, "{arguments:?}: {stdout}{stderr}");
-        Ok(stdout)
-    }
-
-    async fn is_ready(&self, query: &str) -> Result<bool> {
-        Ok(get(&self.console, &format!("/readyz{query}")).await?.starts_with("HTTP/1.1 200"))
-    }
-
-    pub(super) async fn until_ready(&self) -> Result<()> {
-        let ready = wait_for("readiness", || async { Ok(self.is_ready("").await?.then_some(())) });
-        ready.await.with_context(|| self.program.log())
-    }
-
-    async fn metric(&self, name: &str, connector: &str) -> Result<u64> {
-        let metrics = get(&self.console, "/metrics").await?;
-        let series = format!("pillion_connector_{name}{{connector=\"{connector}\"}} ");
-        Ok(metrics.lines().find_map(|line| line.strip_prefix(&series)).context(series)?.parse()?)
-    }
-
-    pub(super) async fn until_metric(&self, name: &str, connector: &str, least: u64) -> Result<()> {
-        let reached = wait_for(name, || async { Ok((self.metric(name, connector).await? >= least).then_some(())) });
-        reached.await.with_context(|| self.program.log())
-    }
+async fn is_ready(pillion: &Running, query: &str) -> Result<bool> {
+    Ok(pillion.get(&format!("/readyz{query}")).await?.status == 200)
 }
 
-pub(super) async fn insert(client: &Client, table: &str, aggregate: &str, key: &str, bytes: usize) -> Result<()> {
-    let statement = format!(
-        "INSERT INTO {table} (id, aggregatetype, aggregateid, type, payload)
-         VALUES (gen_random_uuid(), '{aggregate}', '{key}', 'Placed', to_jsonb(repeat('x', {bytes})))"
-    );
-    Ok(client.batch_execute(&statement).await?)
+async fn metric(pillion: &Running, name: &str, connector: &str) -> Result<u64> {
+    Ok(pillion.metric(&format!("pillion_connector_{name}{{connector=\"{connector}\"}}")).await? as u64)
 }
 
-async fn init(postgres: &Server) -> Result<()> {
-    let (code, _, stderr) = output(&["outbox", "init", "--apply", "--postgres", &postgres.url()]).await?;
-    ensure!(code == 0, "{stderr}");
-    Ok(())
+pub(super) async fn until_metric(pillion: &Running, name: &str, connector: &str, least: u64) -> Result<()> {
+    let reached = wait_for(name, || async { Ok((metric(pillion, name, connector).await? >= least).then_some(())) });
+    reached.await.with_context(|| pillion.log())
+}
+
+async fn init(postgres: &Server) -> Result<String> {
+    Pillion::new("outbox init --apply --postgres").arg(postgres.url()).succeed().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -79,83 +35,83 @@ async fn a_refused_row_pauses_only_its_connector_until_the_cause_is_fixed() -> R
     let client = postgres.connect().await?;
     let other = format!("--set=connector.stock.postgres.url={}", postgres.url());
     let arguments = ["--auto-init", &other, "--set=connector.stock.table.include.list=stock.outbox"];
-    let mut pillion = Running::start(&postgres, &arguments).await?;
+    let mut pillion = start(&postgres, &arguments).await?;
     pillion.until_ready().await?;
-    pillion
-        .command(&["topic", "create", "outbox.event.order", "-p", "1", "--config", "max.message.bytes=5000"])
-        .await?;
+    pillion.cli("topic create outbox.event.order -p 1 --config max.message.bytes=5000").succeed().await?;
     for (key, bytes) in [("first", 1), ("large", 10_000), ("last", 1)] {
-        insert(&client, "outbox", "order", key, bytes).await?;
+        Rows::of("order").key(key).payload_sql(&format!("repeat('x', {bytes})")).insert(&client).await?;
     }
-    pillion.until_metric("paused", "default", 1).await?;
+    until_metric(&pillion, "paused", "default", 1).await?;
 
     // The report is steady while retries come and go.
     wait_for("two failed retries", || async {
-        ensure!(pillion.metric("paused", "default").await? == 1 && !pillion.is_ready("").await?);
-        ensure!(pillion.is_ready("?allow=paused").await? && pillion.is_ready("?part=broker").await?);
-        Ok((pillion.metric("failures_total", "default").await? >= 3).then_some(()))
+        ensure!(metric(&pillion, "paused", "default").await? == 1 && !is_ready(&pillion, "").await?);
+        ensure!(is_ready(&pillion, "?allow=paused").await? && is_ready(&pillion, "?part=broker").await?);
+        Ok((metric(&pillion, "failures_total", "default").await? >= 3).then_some(()))
     })
     .await?;
-    let log = pillion.program.log();
+    let log = pillion.log();
     assert_eq!(log.matches("is paused").count(), 1, "{log}");
-    assert!(pillion.is_ready("?part=outbox&allow=paused").await?);
-    assert_eq!(output(&["health", "--console", &pillion.console]).await?.0, 1);
-    assert_eq!(output(&["health", "--console", &pillion.console, "--allow-paused"]).await?.0, 0);
-    let status = ["status", "--console", &pillion.console, "--postgres", &postgres.url()];
-    let screen = pillion.command(&status).await?;
+    assert!(is_ready(&pillion, "?part=outbox&allow=paused").await?);
+    let console = pillion.console().await?;
+    assert_eq!(output(&["health", "--console", console]).await?.0, 1);
+    assert_eq!(output(&["health", "--console", console, "--allow-paused"]).await?.0, 0);
+    let status = pillion.cli(&format!("status --console {console} --postgres {}", postgres.url()));
+    let screen = status.succeed().await?;
     assert!(screen.contains("connector default has been paused for"), "{screen}");
-    let document: Value = serde_json::from_str(&pillion.command(&[&status[..], &["--json"]].concat()).await?)?;
+    let document = status.arg("--json").json().await?;
     let reason = document["connectors"][0]["paused"]["reason"].as_str();
     assert!(reason.is_some_and(|reason| reason.contains("max.message.bytes")), "{document}");
 
-    insert(&client, "stock.outbox", "stock", "other", 1).await?;
-    pillion.until_metric("published_events_total", "stock", 1).await?;
-    let consume = ["consume", "outbox.event.order", "-o", "start", "--read-committed", "--exit-at-end", "-f", "%k "];
-    assert_eq!(pillion.command(&consume).await?, "first ");
+    Rows::of("stock").table("stock.outbox").insert(&client).await?;
+    until_metric(&pillion, "published_events_total", "stock", 1).await?;
+    let consume = pillion.cli("consume outbox.event.order -o start --read-committed --exit-at-end -f").arg("%k ");
+    assert_eq!(consume.succeed().await?, "first ");
 
-    pillion.command(&["topic", "alter", "outbox.event.order", "--set", "max.message.bytes=100000"]).await?;
+    pillion.cli("topic alter outbox.event.order --set max.message.bytes=100000").succeed().await?;
     pillion.until_ready().await?;
-    pillion.until_metric("published_events_total", "default", 3).await?;
-    assert_eq!(pillion.command(&consume).await?, "first large last ");
-    assert_eq!(pillion.metric("paused", "default").await?, 0);
-    pillion.program.terminate().await
+    until_metric(&pillion, "published_events_total", "default", 3).await?;
+    assert_eq!(consume.succeed().await?, "first large last ");
+    assert_eq!(metric(&pillion, "paused", "default").await?, 0);
+    pillion.terminate().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_neither_recreates_a_dropped_slot_nor_adopts_a_new_one() -> Result<()> {
     let postgres = Server::start().await?;
     let client = postgres.connect().await?;
-    let mut pillion = Running::start(&postgres, &["--auto-init", "--adopt-slot", "--accept-timeline"]).await?;
+    let mut pillion = start(&postgres, &["--auto-init", "--adopt-slot", "--accept-timeline"]).await?;
     pillion.until_ready().await?;
-    insert(&client, "outbox", "order", "published", 1).await?;
-    insert(&client, "outbox", "not a topic", "bad", 1).await?;
-    pillion.until_metric("paused", "default", 1).await?;
+    Rows::of("order").key("published").insert(&client).await?;
+    Rows::of("not a topic").key("bad").insert(&client).await?;
+    until_metric(&pillion, "paused", "default", 1).await?;
 
     let drop_slot = "SELECT pg_drop_replication_slot('pillion')";
     wait_for("the slot to be free", || async { Ok(client.batch_execute(drop_slot).await.ok()) }).await?;
-    pillion.until_metric("failures_total", "default", pillion.metric("failures_total", "default").await? + 1).await?;
-    assert!(client.query("SELECT FROM pg_replication_slots", &[]).await?.is_empty(), "{}", pillion.program.log());
-    let is_unready = || async { Ok((!pillion.is_ready("?part=outbox&allow=paused").await?).then_some(())) };
+    until_metric(&pillion, "failures_total", "default", metric(&pillion, "failures_total", "default").await? + 1)
+        .await?;
+    assert!(client.query("SELECT FROM pg_replication_slots", &[]).await?.is_empty(), "{}", pillion.log());
+    let is_unready = || async { Ok((!is_ready(&pillion, "?part=outbox&allow=paused").await?).then_some(())) };
     wait_for("services to be stopped, because nothing retains their rows", is_unready).await?;
 
     init(&postgres).await?;
-    let is_refused = || async { Ok(get(&pillion.console, "/readyz").await?.contains("--adopt-slot").then_some(())) };
-    wait_for("the new slot to be refused", is_refused).await.with_context(|| pillion.program.log())?;
-    pillion.program.terminate().await
+    let is_refused = || async { Ok(pillion.get("/readyz").await?.text.contains("--adopt-slot").then_some(())) };
+    wait_for("the new slot to be refused", is_refused).await.with_context(|| pillion.log())?;
+    pillion.terminate().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn services_wait_for_a_paused_connector_that_has_no_slot_yet() -> Result<()> {
     let postgres = Server::start().await?;
-    let mut pillion = Running::start(&postgres, &[]).await?;
-    pillion.until_metric("paused", "default", 1).await?;
-    assert!(!pillion.is_ready("?allow=paused").await?);
-    assert!(get(&pillion.console, "/healthz").await?.starts_with("HTTP/1.1 200"));
+    let mut pillion = start(&postgres, &[]).await?;
+    until_metric(&pillion, "paused", "default", 1).await?;
+    assert!(!is_ready(&pillion, "?allow=paused").await?);
+    assert!(pillion.get("/healthz").await?.status == 200);
 
     init(&postgres).await?;
     pillion.until_ready().await?;
-    pillion.program.log_with("the connector has resumed").await?;
-    pillion.program.terminate().await
+    pillion.log_with("the connector has resumed").await?;
+    pillion.terminate().await
 }
 
 #[tokio::test]
@@ -183,45 +139,44 @@ async fn pause_and_resume(settings: &[&str]) -> Result<()> {
     let postgres = Server::start().await?;
     let client = postgres.connect().await?;
     let arguments = [&["--auto-init", "--set=ui.allow.writes=true"], settings].concat();
-    let mut pillion = Running::start(&postgres, &arguments).await?;
+    let mut pillion = start(&postgres, &arguments).await?;
     pillion.until_ready().await?;
-    pillion.command(&["topic", "create", "outbox.event.order", "-p", "1"]).await?;
+    pillion.cli("topic create outbox.event.order -p 1").succeed().await?;
     let write = async |keys: std::ops::Range<u64>| {
         for key in keys {
-            insert(&client, "outbox", "order", &key.to_string(), 1).await?;
+            Rows::of("order").key(key).insert(&client).await?;
         }
         Ok::<_, anyhow::Error>(())
     };
     let request = async |action: &str| {
-        let answer = post(&pillion.console, &format!("/api/connector/{action}"), r#"{"name":"default"}"#).await?;
-        ensure!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+        let (console, path) = (pillion.console().await?, format!("/api/connector/{action}"));
+        let answer = http::send(console, "POST", &path, &["x-pillion-console: 1"], r#"{"name":"default"}"#).await?;
+        ensure!(answer.status == 200, "{answer:?}");
         Ok(())
     };
     for first in (0..ROUNDS).map(|round| round * ROWS) {
         write(first..first + 10).await?;
-        pillion.until_metric("published_events_total", "default", first + 1).await?;
+        until_metric(&pillion, "published_events_total", "default", first + 1).await?;
         tokio::try_join!(write(first + 10..first + 30), request("pause"))?;
-        let is_stopped = || async {
-            Ok(get(&pillion.console, "/api/connectors").await?.contains(r#""state":"stopped""#).then_some(()))
-        };
+        let is_stopped =
+            || async { Ok(pillion.get("/api/connectors").await?.text.contains(r#""state":"stopped""#).then_some(())) };
         wait_for("the connector to stop", is_stopped).await?;
-        let published = pillion.metric("published_events_total", "default").await?;
+        let published = metric(&pillion, "published_events_total", "default").await?;
         write(first + 30..first + ROWS).await?;
-        assert_eq!(pillion.metric("suspended", "default").await?, 1);
-        assert_eq!(pillion.metric("paused", "default").await?, 0, "a requested pause is not a failure");
-        assert!(pillion.is_ready("").await?);
-        assert_eq!(pillion.metric("published_events_total", "default").await?, published);
+        assert_eq!(metric(&pillion, "suspended", "default").await?, 1);
+        assert_eq!(metric(&pillion, "paused", "default").await?, 0, "a requested pause is not a failure");
+        assert!(is_ready(&pillion, "").await?);
+        assert_eq!(metric(&pillion, "published_events_total", "default").await?, published);
         request("resume").await?;
     }
-    let consume = ["consume", "outbox.event.order", "-o", "start", "--read-committed", "--exit-at-end", "-f", "%k "];
+    let consume = pillion.cli("consume outbox.event.order -o start --read-committed --exit-at-end -f").arg("%k ");
     let last = format!(" {} ", ROUNDS * ROWS - 1);
-    let keys = wait_for("the last row", || async {
-        Ok(Some(pillion.command(&consume).await?).filter(|keys| keys.contains(&last)))
-    });
-    let keys = keys.await.with_context(|| pillion.program.log())?;
+    let keys =
+        wait_for("the last row", || async { Ok(Some(consume.succeed().await?).filter(|keys| keys.contains(&last))) });
+    let keys = keys.await.with_context(|| pillion.log())?;
     assert_eq!(keys, (0..ROUNDS * ROWS).map(|key| format!("{key} ")).collect::<String>());
     request("pause").await?;
-    pillion.program.terminate().await
+    pillion.terminate().await
 }
 
 #[tokio::test(flavor = "multi_thread")]

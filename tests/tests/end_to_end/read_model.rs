@@ -3,14 +3,11 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
+use pillion_test_kit::{Pillion, Program, Running, wait_for};
 use pillion_test_postgres::Server;
-use pillion_tests::program::Program;
-use pillion_tests::waiting::wait_for;
 use serde_json::Value;
 use tokio::process::Command;
 use tokio_postgres::Client;
-
-use super::sidecar::{Broker, connector};
 
 const TABLE: &str = "
     CREATE TABLE customers (id int PRIMARY KEY, name text NOT NULL, biography text);
@@ -25,7 +22,7 @@ fn script() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/read-model/run.sh")
 }
 
-fn start_example(broker: &Broker, database: &Path) -> Result<Program> {
+fn start_example(broker: &Running, database: &Path) -> Result<Program> {
     let mut command = Command::new(script());
     command.args([broker.address(), "pillion.public.customers"]).arg(database).kill_on_drop(true);
     Program::start_silent("the read model", command)
@@ -48,13 +45,14 @@ async fn the_read_model_example_follows_a_table_through_a_kill_and_a_truncate() 
     // The first run installs the client, which must not count against the waits below.
     let errors = String::from_utf8(Command::new(script()).output().await?.stderr)?;
     ensure!(errors.contains("Usage: read_model.py"), "{errors}");
-    let (postgres, broker) = (Server::start().await?, Broker::start(&[]).await?);
+    let (postgres, broker) = (Server::start().await?, Pillion::server("broker").start().await?);
     let client = postgres.connect().await?;
     client.batch_execute(TABLE).await?;
-    let mut command = connector(&postgres, broker.address(), &["public.customers"])?;
-    command.args(["--capture", "tables", "--set", "skipped.operations=none"]);
-    command.args(["--set", "topic.creation.default.partitions=3"]);
-    let capture = Program::start_silent("pillion cdc", command)?;
+    let capture = Pillion::connector(&postgres.url(), broker.address())
+        .arg("--auto-init")
+        .args(["--table=public.customers", "--capture=tables"])
+        .set(["skipped.operations=none", "topic.creation.default.partitions=3"])
+        .spawn()?;
     let folder = tempfile::tempdir()?;
     let database = folder.path().join("model.db");
     let mut example = start_example(&broker, &database)?;

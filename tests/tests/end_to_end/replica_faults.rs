@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use anyhow::{Result, ensure};
-use pillion_tests::program;
+use anyhow::Result;
+use pillion_test_kit::{program, succeed};
 use tokio::process::Command;
 
 #[tokio::test]
@@ -15,8 +15,5 @@ async fn as_root_the_clients_of_a_replica_set_see_no_anomaly_under_faults() -> R
     command.args(["--faults=20", "--seed=1", "--session-ms=1000", "--client-timeout-ms=10000", "--deadline=300"]);
     // The periodic scan could take a minute to find a flipped bit.
     command.arg("--unhurried=0");
-    let output = command.kill_on_drop(true).output().await?;
-    let report = String::from_utf8_lossy(&output.stdout) + String::from_utf8_lossy(&output.stderr);
-    ensure!(output.status.success(), "{report}");
-    Ok(())
+    succeed(command.kill_on_drop(true)).await.map(drop)
 }

@@ -3,24 +3,19 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use pillion_test_kit::{PATIENCE, Pillion, Program, Running, output, wait_for};
 use pillion_test_postgres::{HeldPort, Server};
-use pillion_tests::program::{self, Program};
 use pillion_tests::reader::Reader;
-use pillion_tests::waiting::{PATIENCE, wait_for};
 use pillion_tests::writers::{self, Writers};
 use serde_json::Value;
 use tempfile::TempDir;
-
-use super::console::{console, get};
-use super::sidecar::output;
 
 /// The parts of a member that outlast its process.
 struct Node {
     data: TempDir,
     listener: HeldPort,
     peer_listener: HeldPort,
-    /// The process and its console's address.
-    running: Option<(Program, String)>,
+    running: Option<Running>,
 }
 
 /// The nodes' ids are their indexes.
@@ -45,13 +40,9 @@ impl Set {
     }
 
     async fn start_with(&mut self, id: usize, flags: &[String]) -> Result<()> {
-        let (node, mut command) = (&mut self.nodes[id], program::command("pillion")?);
-        command.args(["run", "--auto-init", "--postgres", &self.postgres.url(), "--data-dir"]).arg(node.data.path());
-        command.args([format!("--listen={}", node.listener.address()), format!("--set=node.id={id}")]);
-        command.args(["--set=ui.listen=127.0.0.1:0", "--set=log.min.free.bytes=0"]).args(flags);
-        let program = Program::start("pillion run", command).await?;
-        let console = console(&program).await?;
-        node.running = Some((program, console));
+        let node = &mut self.nodes[id];
+        let run = Pillion::server(&format!("run --auto-init --postgres {} --set=node.id={id}", self.postgres.url()));
+        node.running = Some(run.listen(node.listener.address()).data(&node.data).args(flags).start().await?);
         Ok(())
     }
 
@@ -72,18 +63,18 @@ impl Set {
 
     /// Ends a node's process by `ending`.
     async fn end<T>(&mut self, id: usize, ending: impl AsyncFnOnce(&mut Program) -> Result<T>) -> Result<T> {
-        let (mut program, _) = self.nodes[id].running.take().context("the node is not running")?;
+        let mut program = self.nodes[id].running.take().context("the node is not running")?;
         let outcome = ending(&mut program).await;
         self.logs.push_str(&format!("node {id}, ended:\n{}\n", program.log()));
         outcome
     }
 
-    async fn get(&self, id: usize, path: &str) -> Result<String> {
-        get(&self.nodes[id].running.as_ref().context("the node is not running")?.1, path).await
+    fn node(&self, id: usize) -> Result<&Running> {
+        self.nodes[id].running.as_ref().context("the node is not running")
     }
 
     async fn until_response_has(&self, id: usize, path: &str, text: &str) -> Result<()> {
-        wait_for(text, || async { Ok(self.get(id, path).await?.contains(text).then_some(())) }).await
+        wait_for(text, || async { Ok(self.node(id)?.get(path).await?.text.contains(text).then_some(())) }).await
     }
 
     /// Waits until exactly the running nodes are in sync, and returns their leader.
@@ -91,8 +82,7 @@ impl Set {
         let running: Vec<_> = (0..3).filter(|id| self.nodes[*id].running.is_some()).collect();
         wait_for(&format!("nodes {running:?} to be in sync"), || async {
             for &id in &running {
-                let response = self.get(id, "/api/replica-set").await?;
-                let body: Value = serde_json::from_str(response.split_once("\r\n\r\n").context("no body")?.1)?;
+                let body = self.node(id)?.get("/api/replica-set").await?.body;
                 let members = body["replicaSet"]["members"].as_array().into_iter().flatten();
                 let in_sync: Vec<_> = members.filter(|member| member["isInSync"] == true).collect();
                 let is_running =
@@ -110,9 +100,9 @@ impl Set {
     /// Repeats `pillion cluster` until its output has `expected`, and returns that output.
     async fn command(&self, arguments: &str, expected: &str) -> Result<String> {
         let line = format!("cluster {arguments} --cluster {}", self.postgres.url());
-        let (words, last) = (line.split(' ').collect::<Vec<_>>(), std::sync::Mutex::new(String::new()));
+        let last = std::sync::Mutex::new(String::new());
         let printed = wait_for(expected, || async {
-            let (_, stdout, stderr) = output(&words).await?;
+            let (_, stdout, stderr) = Pillion::new(&line).output().await?;
             let printed = stdout + &stderr;
             last.lock().unwrap().clone_from(&printed);
             Ok(printed.contains(expected).then_some(printed))
@@ -123,7 +113,7 @@ impl Set {
     /// Adds the logs to a failure, and checks that none has the members' secret.
     async fn finish(mut self, outcome: Result<()>) -> Result<()> {
         for (id, node) in self.nodes.iter().enumerate() {
-            self.logs.extend(node.running.iter().map(|(program, _)| format!("node {id}:\n{}\n", program.log())));
+            self.logs.extend(node.running.iter().map(|program| format!("node {id}:\n{}\n", program.log())));
         }
         outcome.context(self.logs.clone())?;
         let query = "SELECT document::json->>'secret' FROM pillion_replica_sets";
@@ -135,7 +125,7 @@ impl Set {
 
 async fn fail_over(set: &mut Set) -> Result<()> {
     set.start_with(0, &[]).await?;
-    set.until_response_has(0, "/readyz", "HTTP/1.1 200").await?;
+    set.node(0)?.until_ready().await?;
     let addresses: Vec<_> = set.nodes.iter().map(|node| node.listener.address().to_string()).collect();
     let (mut reader, client) = (Reader::of(&addresses.join(","), 1)?, set.postgres.connect().await?);
     let writers = Writers::start(&set.postgres.url(), 2, Duration::from_millis(20));
@@ -151,8 +141,9 @@ async fn fail_over(set: &mut Set) -> Result<()> {
     set.leader().await?;
     for id in [1, 2] {
         set.start(id).await?;
-        set.until_response_has(id, "/readyz", "HTTP/1.1 200").await?;
-        set.until_response_has(id, "/readyz?part=outbox", "HTTP/1.1 200").await?;
+        set.node(id)?.until_ready().await?;
+        let is_ready = || async { Ok((set.node(id)?.get("/readyz?part=outbox").await?.status == 200).then_some(())) };
+        wait_for("the outbox", is_ready).await?;
     }
     events_arrive().await?;
 

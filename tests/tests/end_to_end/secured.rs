@@ -3,18 +3,13 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
+use pillion_test_kit::postgres::Rows;
+use pillion_test_kit::{Pillion, http, logged_address, wait_for};
 use pillion_test_postgres::Server;
-use pillion_tests::program::{self, Program};
-use pillion_tests::waiting::wait_for;
 use rustix::process::Signal;
-use tokio::process::Command;
-
-use super::console::{console, get};
 
 const MANIFEST: &str = include_str!("../../../deploy/kubernetes/shared-broker.yaml");
 const COMPOSE: &str = include_str!("../../../docker-compose.yml");
-const INSERT: &str = "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload)
-                      VALUES (gen_random_uuid(), 'order', '42', 'Placed', '\"first event\"')";
 
 /// The lines of the first YAML block that starts with `heading`, trimmed and without comments.
 fn block<'a>(text: &'a str, heading: &str) -> Vec<&'a str> {
@@ -50,28 +45,19 @@ fn variables(block: &[&str]) -> Vec<(String, String)> {
 }
 
 /// A command whose paths and addresses are replaced by those of this test.
-fn pillion(arguments: &[&str], variables: &[(String, String)], places: &[(&str, &str)]) -> Result<Command> {
+fn pillion(arguments: &[&str], variables: &[(String, String)], places: &[(&str, &str)]) -> Pillion {
     let placed = |text: &str| places.iter().fold(text.to_owned(), |text, (from, to)| text.replace(from, to));
-    let mut command = program::command("pillion")?;
-    command.args(arguments.iter().map(|argument| placed(argument)));
-    command.envs(variables.iter().map(|(name, value)| (name, placed(value))));
-    Ok(command)
+    Pillion::default()
+        .args(arguments.iter().map(|argument| placed(argument)))
+        .envs(variables.iter().map(|(name, value)| (name, placed(value))))
 }
 
-async fn succeeds(command: &mut Command) -> Result<String> {
-    let output = command.output().await?;
-    let text = format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    ensure!(output.status.success(), "{:?}: {text}", command.as_std().get_args());
-    Ok(text)
+fn first_event() -> Rows {
+    Rows::of("order").payload_sql("text 'first event'")
 }
 
-async fn init(directory: &Path) -> Result<()> {
-    succeeds(program::command("pillion")?.args(["security", "init"]).arg(directory)).await.map(drop)
-}
-
-async fn until_ready(program: &Program, console: &str) -> Result<()> {
-    let ready = || async { Ok(get(console, "/readyz").await?.starts_with("HTTP/1.1 200").then_some(())) };
-    wait_for("readiness", ready).await.with_context(|| program.log())
+async fn init(directory: &Path) -> Result<String> {
+    Pillion::new("security init").arg(directory).succeed().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -93,25 +79,27 @@ async fn the_shared_broker_manifest_carries_an_event_to_the_one_service_that_may
     let local = ["--set=ui.listen=127.0.0.1:0"];
     let container = block(MANIFEST, "- name: broker");
     let arguments = [&list(&container, "args:"), &local[..], &["--set=log.min.free.bytes=0"]].concat();
-    let mut broker = Program::start("broker", pillion(&arguments, &variables(&container), &places)?).await?;
+    let mut broker = pillion(&arguments, &variables(&container), &places).start().await?;
     let address = broker.first_line().to_owned();
     places.push(("pillion-broker:9092", &address));
 
     let admin = variables(&block(MANIFEST, "- name: order-connector"));
     for user in ["order-connector", "payment-connector", "order", "payment"] {
         let container = block(MANIFEST, &format!("- name: {user}"));
-        succeeds(&mut pillion(&list(&container, "args:"), &admin, &places)?).await?;
+        pillion(&list(&container, "args:"), &admin, &places).succeed().await?;
     }
     let container = block(MANIFEST, "- name: connector");
     let arguments = [&list(&container, "args:"), &local[..], &["--set=ui.login=true"]].concat();
-    let mut connector = Program::start_silent("connector", pillion(&arguments, &variables(&container), &places)?)?;
+    let mut connector = pillion(&arguments, &variables(&container), &places).spawn()?;
     let database = postgres.connect().await?;
     let slot = "SELECT FROM pg_replication_slots WHERE slot_name = 'order'";
     wait_for("the slot", || async { Ok(database.query_opt(slot, &[]).await?) })
         .await
         .with_context(|| connector.log())?;
-    until_ready(&connector, &console(&connector).await?).await?;
-    database.batch_execute(INSERT).await?;
+    let console = logged_address(&connector, "console on ").await?;
+    let is_ready = || async { Ok((http::get(&console, "/readyz").await?.status == 200).then_some(())) };
+    wait_for("readiness", is_ready).await.with_context(|| connector.log())?;
+    first_event().insert(&database).await?;
 
     let consume = |service: &str, flags: &[&str]| {
         let deployment = MANIFEST.split("kind: Deployment").find(|text| text.contains(&format!("app: {service} ")));
@@ -122,17 +110,14 @@ async fn the_shared_broker_manifest_carries_an_event_to_the_one_service_that_may
         pillion(&arguments, &given, &places)
     };
     let is_created = || async {
-        Ok(succeeds(&mut pillion(&["topic", "list"], &admin, &places)?)
-            .await?
-            .contains("outbox.event.order")
-            .then_some(()))
+        Ok(pillion(&["topic", "list"], &admin, &places).succeed().await?.contains("outbox.event.order").then_some(()))
     };
     wait_for("the event's topic", is_created).await.with_context(|| connector.log())?;
-    ensure!(succeeds(&mut consume("payment", &["--group=payment"])?).await?.contains("first event"));
-    let refused = succeeds(&mut consume("order", &[])?).await.err().context("order reads its own events")?;
+    ensure!(consume("payment", &["--group=payment"]).succeed().await?.contains("first event"));
+    let refused = consume("order", &[]).succeed().await.err().context("order reads its own events")?;
     // The command looks the topic up in a listing, which omits it.
     ensure!(refused.to_string().contains("topic outbox.event.order"), "{refused}");
-    for program in [&mut connector, &mut broker] {
+    for program in [&mut connector, &mut *broker] {
         ensure!(!program.log().contains("secret-"), "{}", program.log());
         program.terminate().await?;
     }
@@ -149,23 +134,19 @@ async fn the_compose_profile_starts_a_broker_that_health_and_status_can_check() 
         ("0.0.0.0:9180", "127.0.0.1:0"),
     ];
     for _start in 0..2 {
-        succeeds(&mut pillion(&list(&block(COMPOSE, "secure-init:"), "command:"), &[], &places)?).await?;
+        pillion(&list(&block(COMPOSE, "secure-init:"), "command:"), &[], &places).succeed().await?;
     }
     let service = block(COMPOSE, "secure:");
     let given = service.iter().filter(|line| line.starts_with("PILLION_")).filter_map(|line| line.split_once(": "));
     let given: Vec<_> = given.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
     let local = ["--set=advertised.listeners=SASL_SSL://127.0.0.1", "--set=log.min.free.bytes=0"];
-    let mut broker =
-        Program::start("secure", pillion(&[&list(&service, "command:"), &local[..]].concat(), &given, &places)?)
-            .await?;
-    let log = broker.log_with("console on https://").await?;
-    let address = log.split("console on https://").nth(1).context("an address")?;
-    let console: String =
-        address.chars().take_while(|character| character.is_ascii_digit() || ".:".contains(*character)).collect();
-    until_ready(&broker, &console).await?;
-    succeeds(&mut pillion(&["health", "--console", &console], &given, &places)?).await?;
-    let status = ["status", "--json", "-b", broker.first_line(), "--console", &console];
-    let status = succeeds(&mut pillion(&status, &given, &places)?).await?;
+    let mut broker = pillion(&[&list(&service, "command:"), &local[..]].concat(), &given, &places).start().await?;
+    broker.log_with("console on https://").await?;
+    broker.until_ready().await?;
+    let console = broker.console().await?;
+    pillion(&["health", "--console", console], &given, &places).succeed().await?;
+    let status = ["status", "--json", "-b", broker.first_line(), "--console", console];
+    let status = pillion(&status, &given, &places).succeed().await?;
     ensure!(status.contains("residentBytes"), "{status}");
     broker.terminate().await
 }
@@ -182,16 +163,16 @@ async fn run_needs_no_credentials_for_its_own_broker_and_reloads_certificates_on
                --listener=SASL_SSL://127.0.0.1:0 --set=advertised.listeners=SASL_SSL://127.0.0.1 \
                --set=ui.listen=127.0.0.1:0 --set=log.min.free.bytes=0 --set=kafka.environment=true";
     let topics = [("KAFKA_CREATE_TOPICS".to_owned(), "outbox.event.order:1:1,initial:1:1".to_owned())];
-    let mut process = Program::start("run", pillion(&run.split(' ').collect::<Vec<_>>(), &topics, &places)?).await?;
-    let console = console(&process).await?;
-    until_ready(&process, &console).await?;
-    ensure!(get(&console, "/api/topics").await?.starts_with("HTTP/1.1 401"));
-    postgres.connect().await?.batch_execute(INSERT).await?;
+    let mut process = pillion(&run.split(' ').collect::<Vec<_>>(), &topics, &places).start().await?;
+    let console = process.console().await?;
+    process.until_ready().await?;
+    ensure!(process.get("/api/topics").await?.status == 401);
+    first_event().insert(&postgres.connect().await?).await?;
 
     let address = process.first_line().to_owned();
     let as_admin = async |line: &str| {
         let line = format!("{line} -b {address} --command-config DIR/client.properties");
-        succeeds(&mut pillion(&line.split(' ').collect::<Vec<_>>(), &[], &places)?).await
+        pillion(&line.split(' ').collect::<Vec<_>>(), &[], &places).succeed().await
     };
     ensure!(as_admin("consume outbox.event.order -n 1").await?.contains("first event"));
     ensure!(as_admin(&format!("status --json --console {console}")).await?.contains("residentBytes"));

@@ -3,19 +3,13 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result};
+use pillion_test_kit::postgres::{Rows, until_streaming};
+use pillion_test_kit::{Pillion, wait_for};
 use pillion_test_postgres::Server;
 use pillion_tests::cluster::{Cluster, Kind};
-use pillion_tests::program::{self, Program};
-use pillion_tests::waiting::wait_for;
-use tokio_postgres::{Client, NoTls};
+use tokio_postgres::Client;
 
 use super::consumed::{Consumed, group_member, read_to_end, read_until};
-
-async fn connect(postgres: &Server, database: &str) -> Result<Client> {
-    let (client, connection) = tokio_postgres::connect(&url(postgres, database), NoTls).await?;
-    tokio::spawn(connection);
-    Ok(client)
-}
 
 fn url(postgres: &Server, database: &str) -> String {
     postgres.url().trim_end_matches("postgres").to_owned() + database
@@ -40,11 +34,7 @@ async fn slots(client: &Client) -> Result<BTreeSet<String>> {
 }
 
 async fn insert(client: &Client, table: &str, aggregate: &str) -> Result<()> {
-    let statement = format!(
-        "INSERT INTO {table} (id, aggregatetype, aggregateid, type, payload)
-         VALUES (gen_random_uuid(), '{aggregate}', '{table}', 'Made', '{{}}')"
-    );
-    client.batch_execute(&statement).await.with_context(|| table.to_owned())
+    Rows::of(aggregate).table(table).key(table).insert(client).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -52,13 +42,11 @@ async fn one_process_relays_the_outboxes_of_two_databases_and_two_schemas_with_a
     let postgres = Server::start().await?;
     let shop = postgres.connect().await?;
     shop.batch_execute("CREATE DATABASE bank").await?;
-    let bank = connect(&postgres, "bank").await?;
+    let bank = postgres.connect_to("bank").await?;
     let broker = Cluster::start(&Kind::first()?).await?;
     let file = tempfile::NamedTempFile::new()?;
     std::fs::write(file.path(), configuration(&postgres, &broker.address()))?;
-    let mut command = program::command("pillion")?;
-    command.arg("cdc").arg("--config").arg(file.path());
-    let mut connectors = Program::start_silent("pillion cdc", command)?;
+    let mut connectors = Pillion::new("cdc --set ui.listen=127.0.0.1:0 --config").arg(file.path()).spawn()?;
     let expected: BTreeSet<String> = ["pillion_orders", "pillion_payments", "pillion_stock"].map(str::to_owned).into();
     wait_for("three slots in use", || async { Ok((slots(&shop).await? == expected).then_some(())) })
         .await
@@ -109,10 +97,9 @@ async fn an_emitted_message_is_published_once_by_the_connectors_of_its_database(
     let broker = Cluster::start(&Kind::first()?).await?;
     let file = tempfile::NamedTempFile::new()?;
     std::fs::write(file.path(), configuration(&postgres, &broker.address()))?;
-    let mut command = program::command("pillion")?;
-    command.args(["cdc", "--set", "topic.creation.default.partitions=1", "--config"]).arg(file.path());
-    let mut connectors = Program::start_silent("pillion cdc", command)?;
-    wait_for("three slots in use", || async { Ok((slots(&shop).await?.len() == 3).then_some(())) }).await?;
+    let command = Pillion::new("cdc").set(["ui.listen=127.0.0.1:0", "topic.creation.default.partitions=1"]);
+    let mut connectors = command.arg("--config").arg(file.path()).spawn()?;
+    until_streaming(&shop, 3).await?;
 
     let message = r#"{"id": "1", "aggregatetype": "shop", "aggregateid": "message", "type": "Made", "payload": {}}"#;
     shop.execute("SELECT pg_logical_emit_message(true, 'outbox', $1::text)", &[&message]).await?;

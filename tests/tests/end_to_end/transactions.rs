@@ -3,15 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use pillion_tests::program;
-use pillion_tests::waiting::{PATIENCE, wait_for};
+use pillion_test_kit::{Pillion, wait_for};
 use rdkafka::consumer::{Consumer, StreamConsumer};
 use rdkafka::producer::{FutureProducer, FutureRecord, Producer};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use tokio::task::block_in_place;
 
 use super::consumed::{Consumed, group_member, read_until};
-use super::sidecar::Broker;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -42,7 +40,7 @@ fn values(records: &[Consumed]) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reader_sees_what_was_committed_in_order_and_nothing_that_aborted() -> Result<()> {
-    let broker = Broker::start(&[]).await?;
+    let broker = Pillion::server("broker").start().await?;
     let producer = transactional(broker.address(), "teller")?;
     for (name, commits) in [("first", true), ("second", false), ("third", false), ("fourth", true)] {
         producer.begin_transaction()?;
@@ -59,7 +57,7 @@ async fn a_reader_sees_what_was_committed_in_order_and_nothing_that_aborted() ->
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_command_line_reads_committed_records_up_to_an_open_transaction() -> Result<()> {
-    let broker = Broker::start(&[]).await?;
+    let broker = Pillion::server("broker").start().await?;
     let producer = transactional(broker.address(), "teller")?;
     producer.begin_transaction()?;
     send(&producer, "payments", named("first", 0..3)).await?;
@@ -67,11 +65,7 @@ async fn the_command_line_reads_committed_records_up_to_an_open_transaction() ->
     producer.begin_transaction()?;
     send(&producer, "payments", named("open", 0..3)).await?;
     for more in [&["--group", "readers"][..], &[]] {
-        let mut command = program::command("pillion")?;
-        command.args(["consume", "payments", "--read-committed", "--exit-at-end", "-b", broker.address()]).args(more);
-        let output =
-            tokio::time::timeout(PATIENCE, command.output()).await.context("it waits for the transaction")??;
-        let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+        let printed = broker.cli("consume payments --read-committed --exit-at-end").args(more).succeed().await?;
         assert_eq!(printed.lines().collect::<Vec<_>>(), named("first", 0..3));
     }
     Ok(())
@@ -79,7 +73,7 @@ async fn the_command_line_reads_committed_records_up_to_an_open_transaction() ->
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_second_producer_with_the_same_id_aborts_the_first_ones_transaction_and_fences_it() -> Result<()> {
-    let broker = Broker::start(&[]).await?;
+    let broker = Pillion::server("broker").start().await?;
     let first = transactional(broker.address(), "teller")?;
     first.begin_transaction()?;
     send(&first, "payments", named("first", 0..3)).await?;
@@ -116,7 +110,7 @@ async fn copy(producer: &FutureProducer, reader: &StreamConsumer, records: &[Con
 
 #[tokio::test(flavor = "multi_thread")]
 async fn records_are_copied_exactly_once_though_the_broker_is_killed_before_and_after_a_commit() -> Result<()> {
-    let mut broker = Broker::start(&[]).await?;
+    let mut broker = Pillion::server("broker").start().await?;
     let producer = transactional(broker.address(), "source")?;
     producer.begin_transaction()?;
     send(&producer, "orders", named("order", 0..20)).await?;
@@ -129,7 +123,7 @@ async fn records_are_copied_exactly_once_though_the_broker_is_killed_before_and_
     copier.begin_transaction()?;
     copy(&copier, &reader, &orders[..10], "bills").await?;
     drop((copier, reader));
-    broker.program.kill().await?;
+    broker.kill().await?;
     broker.restart().await?;
 
     // Nothing was committed: the next copier aborts what is open, and begins with the first order.
@@ -141,7 +135,7 @@ async fn records_are_copied_exactly_once_though_the_broker_is_killed_before_and_
     copy(&copier, &reader, &again[..10], "bills").await?;
     block_in_place(|| copier.commit_transaction(TIMEOUT))?;
     drop((copier, reader));
-    broker.program.kill().await?;
+    broker.kill().await?;
     broker.restart().await?;
 
     // Ten were committed, with their offset: the next one begins behind them.

@@ -5,12 +5,12 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use anyhow::{Result, ensure};
-use pillion_tests::waiting::wait_for;
+use anyhow::{Context, Result, ensure};
+use pillion_test_kit::{Pillion, Process, Running, wait_for};
 use rustix::process::Signal;
 use tokio::task::JoinHandle;
 
-use super::scene::{Broker, copy, copy_checkpoints, verify};
+use super::scene::{copy, copy_checkpoints, read, verify};
 
 /// Records of one call of `pillion produce`.
 const BATCH: usize = 50;
@@ -23,15 +23,15 @@ struct Writer {
 }
 
 impl Writer {
-    fn start(broker: &Broker) -> Self {
+    fn start(broker: &Running) -> Self {
         let (acknowledged, is_over) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
-        let (counted, ended, address) = (Arc::clone(&acknowledged), Arc::clone(&is_over), broker.address.clone());
+        let (counted, ended, produce) =
+            (Arc::clone(&acknowledged), Arc::clone(&is_over), broker.cli("produce numbers"));
         let task = tokio::spawn(async move {
             while !ended.load(Ordering::SeqCst) {
                 let first = counted.load(Ordering::SeqCst);
                 let lines: String = (first..first + BATCH).map(|number| format!("{number}\n")).collect();
-                let (code, _, stderr) = super::scene::pillion(&address, &["produce", "numbers"], &lines).await?;
-                ensure!(code == Some(0), "{stderr}");
+                produce.clone().input(lines).succeed().await?;
                 counted.fetch_add(BATCH, Ordering::SeqCst);
             }
             Ok(())
@@ -55,27 +55,27 @@ impl Writer {
 }
 
 /// A broker with small segments, a group that has read the first ten of its numbers, and a writer at work.
-async fn scene(data: &Path) -> Result<(Broker, Writer)> {
-    let broker = Broker::start(data).await?;
-    broker.pillion(&["topic", "create", "numbers", "--config", "segment.bytes=4000"], "").await?;
+async fn scene(data: &Path) -> Result<(Running, Writer)> {
+    let broker = Pillion::server("broker").data(data).start().await?;
+    broker.cli("topic create numbers --config segment.bytes=4000").succeed().await?;
     let writer = Writer::start(&broker);
     writer.wait_until(BATCH).await?;
-    broker.pillion(&["consume", "numbers", "--group", "readers", "--count", "10"], "").await?;
+    broker.cli("consume numbers --group readers --count 10").succeed().await?;
     Ok((broker, writer))
 }
 
 /// All that was acknowledged before the copy is in it, without a gap; and the group goes on where it was.
 async fn check(copy: &Path, before: usize, after: usize) -> Result<()> {
-    let broker = Broker::start(copy).await?;
-    let numbers = broker.read("numbers", "%s\\n").await?;
+    let broker = Pillion::server("broker").data(copy).start().await?;
+    let numbers = read(&broker, "numbers", "%s\\n").await?;
     ensure!((before..=after).contains(&numbers.len()), "{} of {before} to {after} numbers", numbers.len());
     let expected: Vec<String> = (0..numbers.len()).map(|number| number.to_string()).collect();
     ensure!(numbers == expected, "the numbers have gaps");
-    let next = broker.pillion(&["consume", "numbers", "--group", "readers", "--count", "1"], "").await?;
+    let next = broker.cli("consume numbers --group readers --count 1").succeed().await?;
     ensure!(next == "10\n", "the group went on with {next}");
     // And it is written as if it had never been elsewhere.
-    broker.pillion(&["produce", "numbers"], "one more\n").await?;
-    let last = broker.read("numbers", "%o %s\\n").await?;
+    broker.cli("produce numbers").input("one more\n").succeed().await?;
+    let last = read(&broker, "numbers", "%o %s\\n").await?;
     ensure!(last.last() == Some(&format!("{} one more", numbers.len())), "{:?}", last.last());
     Ok(())
 }
@@ -86,7 +86,7 @@ async fn a_stopped_brokers_copy_has_everything_and_nothing_to_recover() -> Resul
     let (mut broker, writer) = scene(&folder.path().join("data")).await?;
     writer.wait_until(10 * BATCH).await?;
     let written = writer.end().await?;
-    broker.program.terminate().await?;
+    broker.terminate().await?;
     copy(&folder.path().join("data"), &folder.path().join("copy"))?;
     let (is_sound, said) = verify(&folder.path().join("copy")).await?;
     ensure!(is_sound && said.contains("0 repairable"), "{said}");
@@ -99,9 +99,11 @@ async fn a_snapshot_of_a_running_brokers_disk_has_all_that_was_acknowledged() ->
     let (broker, writer) = scene(&folder.path().join("data")).await?;
     let before = writer.wait_until(10 * BATCH).await?;
     // Nothing changes while it is copied: what a snapshot of the file system is.
-    broker.program.signal(Signal::STOP)?;
+    broker.signal(Signal::STOP)?;
+    let process = Process::new(broker.process_id().context("the broker is running")?);
+    wait_for("every thread to stop", || async { Ok(process.is_stopped().then_some(())) }).await?;
     copy(&folder.path().join("data"), &folder.path().join("copy"))?;
-    broker.program.signal(Signal::CONT)?;
+    broker.signal(Signal::CONT)?;
     let after = writer.end().await?;
     check(&folder.path().join("copy"), before, after).await
 }

@@ -6,17 +6,16 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use pillion_tests::waiting::wait_for;
+use pillion_test_kit::{Pillion, Running, succeed, tool, wait_for};
 use rdkafka::ClientConfig;
 use rdkafka::producer::{FutureProducer, FutureRecord, Producer};
 use serde_json::Value;
 use tokio::task::block_in_place;
 
-use super::scene::{Broker, verify};
+use super::scene::{read, verify};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// All that is in a record.
@@ -30,15 +29,9 @@ fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/recovery/releases")
 }
 
-pub(crate) fn run(command: &mut Command) -> Result<()> {
-    let status = command.status().with_context(|| format!("{command:?}"))?;
-    ensure!(status.success(), "{command:?}: {status}");
-    Ok(())
-}
-
-fn transactional(broker: &Broker, id: &str) -> Result<FutureProducer> {
+fn transactional(broker: &Running, id: &str) -> Result<FutureProducer> {
     let mut config = ClientConfig::new();
-    config.set("bootstrap.servers", &broker.address).set("transactional.id", id);
+    config.set("bootstrap.servers", broker.address()).set("transactional.id", id);
     // Open until somebody ends it: the longest a broker allows.
     let producer: FutureProducer = config.set("transaction.timeout.ms", "900000").create()?;
     block_in_place(|| producer.init_transactions(TIMEOUT))?;
@@ -53,33 +46,29 @@ async fn send(producer: &FutureProducer, value: &str) -> Result<()> {
 }
 
 /// Topics with all codecs, a group in the middle of one, and one that is due for compaction.
-async fn fill(broker: &Broker) -> Result<()> {
+async fn fill(broker: &Running) -> Result<()> {
     let numbered = |name: &str, count: usize| -> String {
         (0..count).map(|number| format!("{}:{name} {number}\n", number % 7)).collect()
     };
-    let create = ["topic", "create", "orders", "--partitions", "3", "--config", "retention.ms=-1"];
-    broker.pillion(&create, "").await?;
+    broker.cli("topic create orders --partitions 3 --config retention.ms=-1").succeed().await?;
     for codec in ["none", "gzip", "snappy", "lz4", "zstd"] {
-        let produce = ["produce", "orders", "-K", ":", "-z", codec, "-H", "source=fixture"];
-        broker.pillion(&produce, &numbered(codec, 40)).await?;
+        broker.cli("produce orders -K : -H source=fixture -z").arg(codec).input(numbered(codec, 40)).succeed().await?;
     }
-    let read = ["consume", "orders", "--group", "readers", "--count", "50"];
-    broker.pillion(&read, "").await?;
-    let create = ["topic", "create", "latest", "--config", "cleanup.policy=compact", "--config", "segment.bytes=1000"];
-    let eager = ["--config", "min.cleanable.dirty.ratio=0.01"];
-    broker.pillion(&[&create[..], &eager].concat(), "").await?;
+    broker.cli("consume orders --group readers --count 50").succeed().await?;
+    let create = broker.cli("topic create latest --config cleanup.policy=compact --config segment.bytes=1000");
+    create.args(["--config", "min.cleanable.dirty.ratio=0.01"]).succeed().await?;
     for round in ["first", "second", "third"] {
-        broker.pillion(&["produce", "latest", "-K", ":"], &numbered(round, 30)).await?;
+        broker.cli("produce latest -K :").input(numbered(round, 30)).succeed().await?;
     }
-    broker.pillion(&["produce", "latest", "-K", ":", "-Z"], "3:\n").await?;
-    broker.pillion(&["topic", "create", "trimmed", "--config", "retention.ms=-1"], "").await?;
-    broker.pillion(&["produce", "trimmed"], &numbered("kept", 20)).await?;
-    broker.pillion(&["topic", "records", "delete", "trimmed", "--partition", "0", "--before", "12"], "").await?;
+    broker.cli("produce latest -K : -Z").input("3:\n").succeed().await?;
+    broker.cli("topic create trimmed --config retention.ms=-1").succeed().await?;
+    broker.cli("produce trimmed").input(numbered("kept", 20)).succeed().await?;
+    broker.cli("topic records delete trimmed --partition 0 --before 12").succeed().await?;
     Ok(())
 }
 
 /// Transactions that end both ways, and one that stays open.
-async fn transact(broker: &Broker) -> Result<()> {
+async fn transact(broker: &Running) -> Result<()> {
     let teller = transactional(broker, "teller")?;
     for (value, commits) in [("first", true), ("aborted", false), ("second", true)] {
         send(&teller, value).await?;
@@ -102,13 +91,13 @@ async fn writes_the_directory_of_this_release() -> Result<()> {
     let data = work.path().join("data");
     let settings =
         ["offsets.topic.num.partitions=2", "transaction.state.log.num.partitions=2", "log.cleaner.backoff.ms=100"];
-    let mut broker = Broker::start_with(&data, &settings).await?;
+    let mut broker = Pillion::server("broker").data(&data).set(settings).start().await?;
     fill(&broker).await?;
     // What a clean stop has made durable is compacted.
-    broker.program.terminate().await?;
-    broker = Broker::start_with(&data, &settings).await?;
+    broker.terminate().await?;
+    broker = Pillion::server("broker").data(&data).set(settings).start().await?;
     wait_for("a compaction", || async {
-        let records = broker.read("latest", "%o\\n").await?;
+        let records = read(&broker, "latest", "%o\\n").await?;
         Ok((records.len() < 50).then_some(()))
     })
     .await?;
@@ -116,12 +105,12 @@ async fn writes_the_directory_of_this_release() -> Result<()> {
     let expected = work.path().join("expected");
     fs::create_dir(&expected)?;
     for topic in TOPICS {
-        fs::write(expected.join(topic), broker.read(topic, WHOLE).await?.join("\n"))?;
+        fs::write(expected.join(topic), read(&broker, topic, WHOLE).await?.join("\n"))?;
     }
-    fs::write(expected.join("readers"), broker.pillion(&["group", "describe", "readers", "--json"], "").await?)?;
-    broker.program.kill().await?;
+    fs::write(expected.join("readers"), broker.cli("group describe readers --json").succeed().await?)?;
+    broker.kill().await?;
     fs::create_dir_all(folder())?;
-    run(Command::new("tar").arg("-czf").arg(&archive).arg("-C").arg(work.path()).args(["data", "expected"]))?;
+    succeed(tool("tar").arg("-czf").arg(&archive).arg("-C").arg(work.path()).args(["data", "expected"])).await?;
     let bytes = fs::metadata(&archive)?.len();
     ensure!(bytes < 200_000, "{bytes} bytes are too many to keep");
     println!("{}: {bytes} bytes", archive.display());
@@ -140,17 +129,17 @@ async fn every_releases_directory_is_served_whole() -> Result<()> {
 
 async fn served(archive: &Path) -> Result<()> {
     let work = tempfile::tempdir()?;
-    run(Command::new("tar").arg("-xzf").arg(archive).arg("-C").arg(work.path()))?;
+    succeed(tool("tar").arg("-xzf").arg(archive).arg("-C").arg(work.path())).await?;
     let data = work.path().join("data");
     let (is_sound, said) = verify(&data).await?;
     ensure!(is_sound, "{said}");
     // Twice: what this build has recovered and written, it starts from as well.
     for start in ["the first start", "the second start"] {
-        let mut broker = Broker::start_with(&data, &AGELESS).await?;
+        let mut broker = Pillion::server("broker").data(&data).set(AGELESS).start().await?;
         same(&broker, &work.path().join("expected")).await.context(start)?;
-        broker.program.terminate().await?;
+        broker.terminate().await?;
     }
-    let broker = Broker::start_with(&data, &AGELESS).await?;
+    let broker = Pillion::server("broker").data(&data).set(AGELESS).start().await?;
     goes_on(&broker).await?;
     let (is_sound, said) = verify(&data).await?;
     ensure!(is_sound, "{said}");
@@ -158,17 +147,17 @@ async fn served(archive: &Path) -> Result<()> {
 }
 
 /// Topics, settings, records and the group's offsets are what the release had.
-async fn same(broker: &Broker, expected: &Path) -> Result<()> {
+async fn same(broker: &Running, expected: &Path) -> Result<()> {
     for topic in TOPICS {
-        let records = broker.read(topic, WHOLE).await?.join("\n");
+        let records = read(broker, topic, WHOLE).await?.join("\n");
         ensure!(records == fs::read_to_string(expected.join(topic))?, "{topic} has other records:\n{records}");
     }
     for (topic, setting) in [("orders", "retention.ms=-1"), ("latest", "cleanup.policy=compact")] {
-        let described = broker.pillion(&["topic", "describe", topic], "").await?;
+        let described = broker.cli("topic describe").arg(topic).succeed().await?;
         ensure!(described.contains(setting), "{topic} has lost {setting}:\n{described}");
     }
     let offsets = |text: &str| -> Result<Value> { Ok(serde_json::from_str::<Value>(text)?[0]["partitions"].take()) };
-    let described = broker.pillion(&["group", "describe", "readers", "--json"], "").await?;
+    let described = broker.cli("group describe readers --json").succeed().await?;
     let released = offsets(&fs::read_to_string(expected.join("readers"))?)?;
     ensure!(includes(&offsets(&described)?, &released), "the group is another: {described}");
     Ok(())
@@ -188,18 +177,18 @@ pub(crate) fn includes(current: &Value, released: &Value) -> bool {
 }
 
 /// The open transaction's producer comes back and commits; everything is written on.
-async fn goes_on(broker: &Broker) -> Result<()> {
+async fn goes_on(broker: &Running) -> Result<()> {
     let cashier = transactional(broker, "cashier")?;
     send(&cashier, "third").await?;
     block_in_place(|| cashier.commit_transaction(TIMEOUT))?;
-    let payments = broker.read("payments", "%s\\n").await?;
+    let payments = read(broker, "payments", "%s\\n").await?;
     ensure!(payments == ["first", "second", "third"], "{payments:?}");
     for topic in ["orders", "latest", "trimmed"] {
-        broker.pillion(&["produce", topic, "-k", "new"], "one more\n").await?;
-        let records = broker.read(topic, "%s\\n").await?;
+        broker.cli("produce -k new").arg(topic).input("one more\n").succeed().await?;
+        let records = read(broker, topic, "%s\\n").await?;
         ensure!(records.iter().any(|value| value == "one more"), "{topic}: {records:?}");
     }
-    let rest = broker.pillion(&["consume", "orders", "--group", "readers", "--count", "151"], "").await?;
+    let rest = broker.cli("consume orders --group readers --count 151").succeed().await?;
     ensure!(rest.lines().count() == 151, "the group read {} records", rest.lines().count());
     Ok(())
 }

@@ -5,19 +5,17 @@
 
 use std::fs;
 use std::os::unix::fs::{FileExt, MetadataExt};
-use std::os::unix::process::CommandExt;
+
 use std::path::Path;
-use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use pillion_test_kit::{Pillion, Program, output, succeed, tool, wait_for};
 use pillion_test_postgres::{HeldPort, Server};
-use pillion_tests::program::{self, Program};
-use pillion_tests::waiting::{PATIENCE, wait_for};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::releases::{includes, run};
-use super::scene::{pillion, verify};
+use super::releases::includes;
+use super::scene::verify;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_replica_sets_of_earlier_releases_resume_with_everything_they_stored() -> Result<()> {
@@ -85,7 +83,7 @@ struct Set {
 impl Set {
     async fn unpack(archive: &Path) -> Result<Self> {
         let files = tempfile::tempdir()?;
-        run(Command::new("tar").args(["--no-same-owner", "-xzf"]).arg(archive).arg("-C").arg(files.path()))?;
+        succeed(tool("tar").args(["--no-same-owner", "-xzf"]).arg(archive).arg("-C").arg(files.path())).await?;
         let postgres = recreate_database(files.path()).await?;
         let ports = (0..3).map(|_| Ok((HeldPort::any()?, HeldPort::any()?))).collect::<Result<_>>()?;
         Ok(Self { files, postgres, ports, members: Vec::new() })
@@ -94,16 +92,15 @@ impl Set {
     async fn start(&mut self) -> Result<()> {
         let url = shop_url(&self.postgres);
         for (node, (client, peer)) in self.ports.iter().enumerate() {
-            let mut command = program::command("pillion")?;
-            command.current_dir(self.files.path());
-            command.args(["run", "--config=member.toml", "--cluster", &url, "--postgres", &url]);
-            command.args([format!("--data-dir=node{node}"), format!("--set=node.id={node}")]);
-            command.arg(format!("--listener=SASL_PLAINTEXT://{}", client.address()));
-            command.arg(format!("--set=cluster.listener={}", peer.address()));
-            self.members.push(Program::start_silent("pillion run", command)?);
+            let member = Pillion::new(&format!(
+                "run --config=member.toml --cluster {url} --postgres {url} --data-dir=node{node}"
+            ))
+            .arg(format!("--listener=SASL_PLAINTEXT://{}", client.address()))
+            .set([format!("node.id={node}"), format!("cluster.listener={}", peer.address())]);
+            self.members.push(member.envs([("PILLION_UI_LISTEN", "none")]).current_dir(&self.files).spawn()?);
         }
         wait_for("a leader and three members in sync", || async {
-            let (_, printed, _) = pillion("", &["cluster", "status", "--json", "--cluster", &url], "").await?;
+            let (_, printed, _) = output(&["cluster", "status", "--json", "--cluster", &url]).await?;
             let status: Value = serde_json::from_str(&printed).unwrap_or_default();
             let members = status["members"].as_array().into_iter().flatten();
             let in_sync = members.filter(|member| member["isInSync"] == true && member["isSilent"] == false);
@@ -127,12 +124,11 @@ impl Set {
     /// Runs a command that must succeed, and returns its output.
     async fn run(&self, user: &str, line: &str) -> Result<String> {
         let login = format!("--command-config={}/{user}.properties", self.files.path().display());
-        let arguments: Vec<_> = line.split(' ').chain([login.as_str()]).collect();
-        let bootstrap = self.ports[0].0.address().to_string();
-        let outcome = tokio::time::timeout(PATIENCE, pillion(&bootstrap, &arguments, ""));
-        let (code, stdout, stderr) = outcome.await.with_context(|| format!("pillion {line}"))??;
-        ensure!(code == Some(0), "pillion {line}: {stderr}");
-        Ok(stdout)
+        Pillion::new(line)
+            .arg(login)
+            .envs([("PILLION_BOOTSTRAP", self.ports[0].0.address().to_string())])
+            .succeed()
+            .await
     }
 }
 
@@ -144,9 +140,9 @@ async fn recreate_database(files: &Path) -> Result<Server> {
     // The identifier is the control file's first field. `pg_resetwal --force` corrects the checksum.
     let control = fs::OpenOptions::new().write(true).open(postgres.data().join("global/pg_control"))?;
     control.write_all_at(&kept["system"].as_u64().context("no system identifier")?.to_ne_bytes(), 0)?;
-    let mut reset = Command::new(postgres.binaries().join("pg_resetwal"));
+    let mut reset = tool(postgres.binaries().join("pg_resetwal"));
     reset.uid(control.metadata()?.uid()).current_dir(postgres.data());
-    run(reset.args(["--force", &format!("--next-oid={}", kept["databaseOid"]), "."]))?;
+    succeed(reset.args(["--force", &format!("--next-oid={}", kept["databaseOid"]), "."])).await?;
     postgres.restart().await?;
     postgres.connect().await?.batch_execute("CREATE DATABASE shop").await?;
     let client = postgres.connect_to("shop").await?;
@@ -155,8 +151,7 @@ async fn recreate_database(files: &Path) -> Result<Server> {
     ensure!(kept["tableOid"] == table, "the table has the OID {table} instead of {}", kept["tableOid"]);
 
     let (config, url) = (format!("--config={}/member.toml", files.display()), shop_url(&postgres));
-    let (code, stdout, stderr) = pillion("", &["cdc", "init", "--apply", &config, "--postgres", &url], "").await?;
-    ensure!(code == Some(0), "{stdout}{stderr}");
+    Pillion::new("cdc init --apply").args([config.as_str(), "--postgres", &url]).succeed().await?;
     let skip = "SELECT pg_logical_emit_message(false, 'skip', '') IS NULL OR pg_switch_wal() > $1::text::pg_lsn";
     wait_for("the WAL to pass the connector's progress", || async {
         Ok(client.query_one(skip, &[&kept["slotLsn"].as_str()]).await?.get::<_, bool>(0).then_some(()))

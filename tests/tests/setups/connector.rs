@@ -1,8 +1,7 @@
 //! The `pillion` binary with one seed's configuration: the connector process and the commands around it.
 
 use anyhow::{Result, ensure};
-use pillion_tests::program::{self, Program};
-use tokio::process::Command;
+use pillion_test_kit::{Pillion, Program};
 
 use crate::setup::{Mode, Setup};
 
@@ -45,22 +44,18 @@ impl Connector {
         Connector { url: url.to_owned(), settings, include_list, process: None, logs: Vec::new() }
     }
 
-    fn command(&self, arguments: &[&str], url: &str) -> Result<Command> {
-        let mut command = program::command("pillion")?;
-        command.args(arguments).args(["--postgres", url]).env("RUST_BACKTRACE", "0");
-        command.arg(format!("--set=table.include.list={}", self.include_list));
-        command.args(self.settings.iter().map(|setting| format!("--set={setting}")));
-        Ok(command)
+    fn command(&self, arguments: &[&str], url: &str) -> Pillion {
+        let command = Pillion::default().args(arguments).args(["--postgres", url]).envs([("RUST_BACKTRACE", "0")]);
+        command.set([format!("table.include.list={}", self.include_list)]).set(&self.settings)
     }
 
     /// Runs a command as the connector's role, or with another URL.
     pub(crate) fn run(&self, arguments: &[&str], url: Option<&str>) -> impl Future<Output = Result<Output>> + use<> {
         let command = self.command(arguments, url.unwrap_or(&self.url));
         async move {
-            let output = command?.output().await?;
-            let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-            ensure!(output.status.code().is_some(), "a command ended with {}: {text}", output.status);
-            Ok(Output { succeeded: output.status.success(), text })
+            let (code, stdout, stderr) = command.output().await?;
+            ensure!(code >= 0, "a signal ended a command: {stdout}{stderr}");
+            Ok(Output { succeeded: code == 0, text: stdout + &stderr })
         }
     }
 
@@ -71,8 +66,7 @@ impl Connector {
 
     pub(crate) fn start(&mut self, flags: &[&str]) -> Result<()> {
         if self.process.is_none() {
-            let command = self.command(&[&["cdc"], flags].concat(), &self.url)?;
-            self.process = Some(Program::start_silent("the connector", command)?);
+            self.process = Some(self.command(&[&["cdc"], flags].concat(), &self.url).spawn()?);
         }
         Ok(())
     }

@@ -3,13 +3,12 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
-use pillion_tests::program::{self, Program};
+use anyhow::{Context, Result};
+use pillion_test_kit::{Pillion, Running};
 use rdkafka::consumer::{Consumer, StreamConsumer};
 use rdkafka::error::KafkaError;
 use rdkafka::message::{BorrowedMessage, Headers, Message};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
-use tempfile::TempDir;
 
 use crate::model::{DEAD_LETTERS, Record};
 
@@ -20,23 +19,15 @@ pub(crate) struct Topics {
     consumer: StreamConsumer,
     /// The records read so far, each with its partition.
     records: Vec<(i32, Record)>,
-    broker: Program,
-    _directory: TempDir,
+    broker: Running,
 }
 
 impl Topics {
     pub(crate) async fn start() -> Result<Topics> {
-        let directory = tempfile::tempdir()?;
-        let mut command = program::command("pillion")?;
-        command.args(["broker", "--listen", "127.0.0.1:0", "--data-dir"]).arg(directory.path());
-        command.args(["--set=log.durability=async", "--set=log.min.free.bytes=0", "--set=ui.listen=none"]);
-        let broker = Program::start("the broker", command).await?;
-        let mut create = program::command("pillion")?;
-        create.args(["topic", "create", "-b", broker.first_line(), "-p", &PARTITIONS.to_string()]).args(TOPICS);
-        let output = create.output().await?;
-        ensure!(output.status.success(), "topic create: {}", String::from_utf8_lossy(&output.stderr));
+        let broker = Pillion::server("broker --set=log.durability=async").start().await?;
+        broker.cli(&format!("topic create -p {PARTITIONS}")).args(TOPICS).succeed().await?;
         let consumer = consumer(broker.first_line(), &TOPICS, false)?;
-        Ok(Topics { consumer, records: Vec::new(), broker, _directory: directory })
+        Ok(Topics { consumer, records: Vec::new(), broker })
     }
 
     pub(crate) fn bootstrap(&self) -> &str {

@@ -2,12 +2,12 @@
 
 use std::fs::{self, File};
 use std::io::{ErrorKind, Write};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use pillion_test_kit::{Cgroup, Process, Program, program};
 use pillion_test_postgres::HeldPort;
-use pillion_tests::program::{self, Program};
 use tempfile::TempDir;
 
 const MEMORY_BYTES: u64 = 64 << 20;
@@ -23,7 +23,7 @@ pub(crate) struct Container {
 
 impl Container {
     pub(crate) async fn start() -> Result<Container> {
-        let (cgroup, volume) = (Cgroup::create()?, Volume::mount()?);
+        let (cgroup, volume) = (Cgroup::create("pillion-soak", MEMORY_BYTES)?, Volume::mount()?);
         let port = || HeldPort::any().map(|port| (port.address().to_string(), port)).map(|(text, port)| (port, text));
         let ports = [port()?, port()?];
         let broker = launch(&cgroup, &volume, &ports[0].1, &ports[1].1).await?;
@@ -45,8 +45,7 @@ impl Container {
     /// Sends SIGKILL, and returns the process's peak resident bytes, the pages of its binary included.
     pub(crate) async fn kill(&mut self) -> Result<u64> {
         ensure!(!self.broker.has_ended()?, "the broker ended by itself");
-        let status = fs::read_to_string(format!("/proc/{}/status", self.broker.process_id().context("it runs")?))?;
-        let peak = field(&status, "VmHWM:")? << 10;
+        let peak = Process::new(self.broker.process_id().context("it runs")?).peak_resident_bytes()?;
         self.broker.kill().await?;
         Ok(peak)
     }
@@ -57,8 +56,7 @@ impl Container {
     }
 
     pub(crate) fn out_of_memory_kills(&self) -> Result<u64> {
-        let read = |name| fs::read_to_string(self.cgroup.0.join(name));
-        field(&read("memory.events").or_else(|_| read("memory.oom_control"))?, "oom_kill ")
+        self.cgroup.out_of_memory_kills()
     }
 
     pub(crate) fn used_bytes(&self) -> Result<u64> {
@@ -89,50 +87,12 @@ impl Container {
 async fn launch(cgroup: &Cgroup, volume: &Volume, listen: &str, console: &str) -> Result<Program> {
     let binary = std::env::var_os("PILLION").filter(|path| !path.is_empty());
     let binary = binary.map_or_else(|| program::path("pillion"), |path| Ok(PathBuf::from(path)))?;
-    let mut command = tokio::process::Command::new("/bin/sh");
+    let mut command = tokio::process::Command::from(cgroup.wrap(&Command::new(binary)));
     command.env_clear().kill_on_drop(true);
-    command.args(["-c", r#"echo $$ > "$0" && exec "$@""#]).arg(cgroup.0.join("cgroup.procs")).arg(binary);
     command.args(["broker", "--listen", listen, "--data-dir"]).arg(volume.root().join("data"));
     command.arg(format!("--set=ui.listen={console}"));
     command.args(["--set=log.retention.check.interval.ms=1000", "--set=log.cleaner.backoff.ms=1000"]);
     Program::start("pillion broker", command).await
-}
-
-/// The number after `name` in a file of one `name number` per line.
-fn field(text: &str, name: &str) -> Result<u64> {
-    let value = text.lines().find_map(|line| line.strip_prefix(name)?.split_whitespace().next());
-    Ok(value.with_context(|| format!("the kernel does not report {name}"))?.parse()?)
-}
-
-struct Cgroup(PathBuf);
-
-impl Cgroup {
-    fn create() -> Result<Cgroup> {
-        let (parent, limit, swap) = match Path::new("/sys/fs/cgroup/memory").is_dir() {
-            true => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes", "memory.swappiness"),
-            false => ("/sys/fs/cgroup", "memory.max", "memory.swap.max"),
-        };
-        let cgroup = Cgroup(Path::new(parent).join(format!("pillion-soak-{}", std::process::id())));
-        fs::create_dir(&cgroup.0).context("cannot create a cgroup; this test needs root")?;
-        fs::write(cgroup.0.join(limit), MEMORY_BYTES.to_string())?;
-        // The file is missing if the kernel has no swap.
-        if cgroup.0.join(swap).exists() {
-            fs::write(cgroup.0.join(swap), "0")?;
-        }
-        Ok(cgroup)
-    }
-}
-
-impl Drop for Cgroup {
-    fn drop(&mut self) {
-        // It can be removed once the killed broker is gone.
-        for _ in 0..250 {
-            if fs::remove_dir(&self.0).is_ok() || !self.0.exists() {
-                return;
-            }
-            std::thread::sleep(std::time::Duration::from_millis(20));
-        }
-    }
 }
 
 struct Volume(TempDir);

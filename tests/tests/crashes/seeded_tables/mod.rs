@@ -15,13 +15,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use futures_util::future::try_join_all;
+use pillion_test_kit::{PATIENCE, Pillion, Program, wait_for};
 use pillion_test_postgres::Server;
-use pillion_tests::program::{self, Program};
-use pillion_tests::waiting::{PATIENCE, wait_for};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
-use tokio::process::Command;
 
 use self::history::History;
 use self::topics::Topics;
@@ -141,11 +139,9 @@ impl Run {
         Ok(())
     }
 
-    fn command(&self, arguments: &[&str]) -> Result<Command> {
-        let mut command = program::command("pillion")?;
-        command.args(arguments).args(["--postgres", &self.server.url(), "--capture", "tables"]);
-        command.args(self.listed.keys().map(|table| format!("--table=public.{table}")));
-        Ok(command)
+    fn command(&self, line: &str) -> Pillion {
+        let tables = self.listed.keys().map(|table| format!("--table=public.{table}"));
+        Pillion::new(line).args(["--postgres", &self.server.url(), "--capture", "tables"]).args(tables)
     }
 
     async fn start(&mut self) -> Result<()> {
@@ -155,11 +151,11 @@ impl Run {
             Ok(client.query(walsenders, &[]).await?.is_empty().then_some(()))
         })
         .await?;
-        let mut command = self.command(&["cdc", "--auto-init", "--bootstrap", self.topics.bootstrap()])?;
-        command.args(["--set=ui.listen=none", "--set=schemas.enable=false", "--set=skipped.operations=none"]);
-        command.arg(format!("--set=incremental.snapshot.chunk.size={}", [7, 20, 60].choose(&mut self.random).unwrap()));
-        command.args(self.splits_transactions.then_some("--set=transaction.timeout.ms=1000"));
-        self.connector = Some(Program::start_silent("the connector", command)?);
+        let command = self
+            .command(&format!("cdc --auto-init --bootstrap {}", self.topics.bootstrap()))
+            .set(["ui.listen=none", "schemas.enable=false", "skipped.operations=none"])
+            .set([format!("incremental.snapshot.chunk.size={}", [7, 20, 60].choose(&mut self.random).unwrap())]);
+        self.connector = Some(command.set(self.splits_transactions.then_some("transaction.timeout.ms=1000")).spawn()?);
         self.wait_until_streaming().await
     }
 
@@ -185,19 +181,17 @@ impl Run {
     async fn request_snapshot(&mut self) -> Result<()> {
         let table = workload::table(&mut self.random);
         let range = (table != "parted" && self.random.random_bool(0.3)).then(|| self.random.random_range(0..200));
-        let mut command = self.command(&["cdc", "snapshot", &format!("public.{table}")])?;
+        let mut command = self.command(&format!("cdc snapshot public.{table}"));
         let Some(history) = self.listed.get_mut(table) else { return Ok(()) };
         self.log.push(format!("--- a snapshot of {table} is requested, from {range:?}"));
         if let Some(from) = range {
-            command.args([format!("--from={from}"), format!("--to={}", from + 100)]);
+            command = command.args([format!("--from={from}"), format!("--to={}", from + 100)]);
         } else {
             let position =
                 self.server.connect().await?.query_one("SELECT (pg_current_wal_lsn() - '0/0')::int8", &[]).await?;
             history.requested_after = position.get::<_, i64>(0).cast_unsigned();
         }
-        let output = command.output().await?;
-        ensure!(output.status.success(), "cdc snapshot: {}", String::from_utf8_lossy(&output.stderr));
-        Ok(())
+        command.succeed().await.map(drop)
     }
 
     /// Reads until the topics are correct. They are incomplete before that, so a failure counts once no more records arrive.

@@ -4,12 +4,11 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use pillion_tests::program::{self, Program};
+use pillion_test_kit::{Pillion, Running};
 use rdkafka::consumer::{Consumer, StreamConsumer};
 use rdkafka::message::{BorrowedMessage, Headers, Message};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 use serde_json::Value;
-use tempfile::TempDir;
 
 use super::TABLES;
 use super::history::{Row, key, row};
@@ -42,22 +41,14 @@ pub(super) struct Topics {
     pub(super) records: HashMap<&'static str, [Vec<Record>; PARTITIONS]>,
     ids: HashSet<(u64, u64, u64)>,
     consumer: StreamConsumer,
-    broker: Program,
-    _directory: TempDir,
+    broker: Running,
 }
 
 impl Topics {
     pub(super) async fn start() -> Result<Topics> {
-        let directory = tempfile::tempdir()?;
-        let mut command = program::command("pillion")?;
-        command.args(["broker", "--listen", "127.0.0.1:0", "--data-dir"]).arg(directory.path());
-        command.args(["--set=log.durability=async", "--set=log.min.free.bytes=0", "--set=ui.listen=none"]);
-        let broker = Program::start("the broker", command).await?;
+        let broker = Pillion::server("broker --set=log.durability=async").start().await?;
         let topics = TABLES.map(|table| format!("{TOPIC_PREFIX}{table}"));
-        let mut create = program::command("pillion")?;
-        create.args(["topic", "create", "-b", broker.first_line(), "-p", &PARTITIONS.to_string()]).args(&topics);
-        let output = create.output().await?;
-        ensure!(output.status.success(), "topic create: {}", String::from_utf8_lossy(&output.stderr));
+        broker.cli(&format!("topic create -p {PARTITIONS}")).args(&topics).succeed().await?;
         let consumer: StreamConsumer = ClientConfig::new()
             .set("bootstrap.servers", broker.first_line())
             .set("group.id", "tables")
@@ -72,7 +63,7 @@ impl Topics {
         assignment.set_all_offsets(Offset::Offset(0))?;
         consumer.assign(&assignment)?;
         let records = TABLES.map(|table| (table, Default::default())).into();
-        Ok(Topics { records, ids: HashSet::new(), consumer, broker, _directory: directory })
+        Ok(Topics { records, ids: HashSet::new(), consumer, broker })
     }
 
     pub(super) fn bootstrap(&self) -> &str {

@@ -2,44 +2,28 @@
 
 use std::path::Path;
 
-use serde_json::json;
-use tokio::process::Command;
+use anyhow::{Context, Result, ensure};
+use pillion_test_kit::{Pillion, Program, Running, tool, wait_for};
+use serde_json::{Value, json};
 
-use super::*;
-
-async fn start() -> Result<Broker> {
-    Broker::start(&[
-        "group.consumer.min.heartbeat.interval.ms=100",
-        "group.consumer.heartbeat.interval.ms=100",
-        "group.share.min.heartbeat.interval.ms=100",
-        "group.share.heartbeat.interval.ms=100",
-    ])
-    .await
+async fn start() -> Result<Running> {
+    Pillion::server("broker")
+        .set([
+            "group.consumer.min.heartbeat.interval.ms=100",
+            "group.consumer.heartbeat.interval.ms=100",
+            "group.share.min.heartbeat.interval.ms=100",
+            "group.share.heartbeat.interval.ms=100",
+        ])
+        .start()
+        .await
 }
 
-/// Runs a command line that has no quoting, and returns its standard output.
-async fn run(broker: &Broker, line: &str) -> Result<String> {
-    output(broker.address(), &line.split(' ').collect::<Vec<_>>()).await
-}
-
-async fn refusal(broker: &Broker, line: &str) -> Result<String> {
-    let (code, stdout, stderr) = pillion(broker.address(), &line.split(' ').collect::<Vec<_>>()).await?;
-    ensure!(code == Some(1), "{line}: {code:?} {stdout}{stderr}");
-    Ok(stderr)
-}
-
-async fn describe(broker: &Broker, group: &str) -> Result<Value> {
-    Ok(json(broker.address(), &["group", "describe", group, "--json"]).await?[0].take())
-}
-
-fn background(broker: &Broker, line: &str) -> Result<Program> {
-    let mut command = program::command("pillion")?;
-    command.args(line.split(' ')).args(["-b", broker.address()]).stdout(Stdio::null());
-    Program::start_silent(line, command)
+async fn describe(broker: &Running, group: &str) -> Result<Value> {
+    Ok(broker.cli("group describe --json").arg(group).json().await?[0].take())
 }
 
 /// The group's description once `count` members have partitions.
-async fn with_members(broker: &Broker, group: &str, count: usize) -> Result<Value> {
+async fn with_members(broker: &Running, group: &str, count: usize) -> Result<Value> {
     wait_for("the members", || async {
         let described = describe(broker, group).await?;
         let members = described["members"].as_array().context("members are listed")?;
@@ -52,86 +36,86 @@ async fn with_members(broker: &Broker, group: &str, count: usize) -> Result<Valu
 #[tokio::test(flavor = "multi_thread")]
 async fn members_of_both_protocols_share_a_consumer_group() -> Result<()> {
     let broker = start().await?;
-    run(&broker, "topic create orders -p 2").await?;
-    fed(broker.address(), &["produce", "orders", "-p", "0"], "a\nb\nc\n").await?;
+    broker.cli("topic create orders -p 2").succeed().await?;
+    broker.cli("produce orders -p 0").input("a\nb\nc\n").succeed().await?;
     let consume = "consume orders --group billing --group-protocol consumer";
-    assert_eq!(run(&broker, &format!("{consume} -n 2")).await?, "a\nb\n");
+    assert_eq!(broker.cli(&format!("{consume} -n 2")).succeed().await?, "a\nb\n");
     let described = describe(&broker, "billing").await?;
     assert_eq!((&described["type"], &described["lag"]), (&json!("consumer"), &json!(1)), "{described}");
-    run(&broker, "group reset-offsets billing --topic orders --shift-by -1 --execute").await?;
-    assert_eq!(run(&broker, &format!("{consume} --exit-at-end")).await?, "b\nc\n");
+    broker.cli("group reset-offsets billing --topic orders --shift-by -1 --execute").succeed().await?;
+    assert_eq!(broker.cli(&format!("{consume} --exit-at-end")).succeed().await?, "b\nc\n");
 
-    let mut newer = background(&broker, consume)?;
+    let mut newer = broker.cli(consume).spawn()?;
     with_members(&broker, "billing", 1).await?;
-    let mut classic = background(&broker, "consume orders --group billing")?;
+    let mut classic = broker.cli("consume orders --group billing").spawn()?;
     let described = with_members(&broker, "billing", 2).await?;
     ensure!(described["type"] == "consumer" && described["epoch"].as_i64() > Some(0), "{described}");
-    let text = run(&broker, "group describe billing").await?;
+    let text = broker.cli("group describe billing").succeed().await?;
     ensure!(text.contains("type consumer") && text.contains("members on the classic protocol"), "{text}");
-    let error = refusal(&broker, "consume orders --share-group billing").await?;
+    let error = broker.cli("consume orders --share-group billing").fail().await?;
     ensure!(error.contains("not a share group"), "{error}");
     classic.terminate().await?;
     newer.terminate().await?;
-    assert_eq!(run(&broker, "group delete billing").await?, "deleted billing\n");
+    assert_eq!(broker.cli("group delete billing").succeed().await?, "deleted billing\n");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_share_group_is_read_reset_and_deleted() -> Result<()> {
     let broker = start().await?;
-    run(&broker, "topic create jobs -p 1").await?;
-    fed(broker.address(), &["produce", "jobs"], "a\nb\nc\nd\n").await?;
-    run(&broker, "group config workers --set share.auto.offset.reset=earliest").await?;
-    let settings = json(broker.address(), &["group", "config", "workers", "--json"]).await?;
+    broker.cli("topic create jobs -p 1").succeed().await?;
+    broker.cli("produce jobs").input("a\nb\nc\nd\n").succeed().await?;
+    broker.cli("group config workers --set share.auto.offset.reset=earliest").succeed().await?;
+    let settings = broker.cli("group config workers --json").json().await?;
     let set: Vec<_> = settings.as_array().context("a list")?.iter().filter(|one| one["source"] == "group").collect();
     assert_eq!(set, [&json!({ "name": "share.auto.offset.reset", "value": "earliest", "source": "group" })]);
-    let error = refusal(&broker, "group config workers --set share.delivery.count.limit=0").await?;
+    let error = broker.cli("group config workers --set share.delivery.count.limit=0").fail().await?;
     ensure!(error.contains("INVALID_CONFIG"), "{error}");
 
     let consume = "consume jobs --share-group workers";
-    assert_eq!(run(&broker, &format!("{consume} -n 1")).await?, "a\n");
-    assert_eq!(run(&broker, &format!("{consume} -n 1 --ack reject")).await?, "b\n");
-    assert_eq!(run(&broker, &format!("{consume} -n 1 --ack release")).await?, "c\n");
+    assert_eq!(broker.cli(&format!("{consume} -n 1")).succeed().await?, "a\n");
+    assert_eq!(broker.cli(&format!("{consume} -n 1 --ack reject")).succeed().await?, "b\n");
+    assert_eq!(broker.cli(&format!("{consume} -n 1 --ack release")).succeed().await?, "c\n");
     let described = describe(&broker, "workers").await?;
     ensure!(described["type"] == "share" && described["lag"] == 2, "{described}");
     assert_eq!(described["partitions"][0]["startOffset"], 2);
-    assert_eq!(run(&broker, &format!("{consume} --exit-at-end")).await?, "c\nd\n");
-    assert_eq!(json(broker.address(), &["group", "list", "--type", "share", "-J"]).await?[0]["group"], "workers");
-    assert_eq!(json(broker.address(), &["group", "list", "--type", "classic", "-J"]).await?, json!([]));
+    assert_eq!(broker.cli(&format!("{consume} --exit-at-end")).succeed().await?, "c\nd\n");
+    assert_eq!(broker.cli("group list --type share -J").json().await?[0]["group"], "workers");
+    assert_eq!(broker.cli("group list --type classic -J").json().await?, json!([]));
 
     let reset = "group reset-offsets workers --topic jobs --shift-by -1 --execute";
-    let mut member = background(&broker, consume)?;
+    let mut member = broker.cli(consume).spawn()?;
     with_members(&broker, "workers", 1).await?;
-    ensure!(refusal(&broker, reset).await?.contains("stop them first"));
+    ensure!(broker.cli(reset).fail().await?.contains("stop them first"));
     member.terminate().await?;
-    run(&broker, reset).await?;
-    assert_eq!(run(&broker, &format!("{consume} -n 1")).await?, "d\n");
+    broker.cli(reset).succeed().await?;
+    assert_eq!(broker.cli(&format!("{consume} -n 1")).succeed().await?, "d\n");
 
-    ensure!(refusal(&broker, "group delete-offsets workers --topic jobs:0").await?.contains("whole topics"));
-    run(&broker, "group delete-offsets workers --topic jobs").await?;
+    ensure!(broker.cli("group delete-offsets workers --topic jobs:0").fail().await?.contains("whole topics"));
+    broker.cli("group delete-offsets workers --topic jobs").succeed().await?;
     assert_eq!(describe(&broker, "workers").await?["partitions"], json!([]));
-    run(&broker, "group delete workers").await?;
-    run(&broker, "group reset-offsets others --share --topic jobs --to 1 --execute").await?;
-    assert_eq!(run(&broker, "consume jobs --share-group others -n 1").await?, "b\n");
+    broker.cli("group delete workers").succeed().await?;
+    broker.cli("group reset-offsets others --share --topic jobs --to 1 --execute").succeed().await?;
+    assert_eq!(broker.cli("consume jobs --share-group others -n 1").succeed().await?, "b\n");
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn members_continue_after_the_broker_is_killed() -> Result<()> {
     let mut broker = start().await?;
-    fed(broker.address(), &["produce", "jobs"], "before\n").await?;
-    run(&broker, "group reset-offsets workers --share --topic jobs --to start --execute").await?;
-    run(&broker, "group reset-offsets billing --topic jobs --to start --execute").await?;
+    broker.cli("produce jobs").input("before\n").succeed().await?;
+    broker.cli("group reset-offsets workers --share --topic jobs --to start --execute").succeed().await?;
+    broker.cli("group reset-offsets billing --topic jobs --to start --execute").succeed().await?;
     let mut members = [
-        background(&broker, "consume jobs --share-group workers -n 2")?,
-        background(&broker, "consume jobs --group billing --group-protocol consumer -n 2")?,
+        broker.cli("consume jobs --share-group workers -n 2").spawn()?,
+        broker.cli("consume jobs --group billing --group-protocol consumer -n 2").spawn()?,
     ];
     with_members(&broker, "billing", 1).await?;
     wait_for("the acknowledgement", || async { Ok((describe(&broker, "workers").await?["lag"] == 0).then_some(())) })
         .await?;
-    broker.program.kill().await?;
+    broker.kill().await?;
     broker.restart().await?;
-    fed(broker.address(), &["produce", "jobs"], "after\n").await?;
+    broker.cli("produce jobs").input("after\n").succeed().await?;
     for (member, group) in members.iter_mut().zip(["workers", "billing"]) {
         ensure!(member.ended().await?.success(), "{}", member.log());
         assert_eq!(describe(&broker, group).await?["lag"], 0, "{group}");
@@ -142,14 +126,12 @@ async fn members_continue_after_the_broker_is_killed() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_record_that_cannot_be_printed_is_not_acknowledged() -> Result<()> {
     let broker = start().await?;
-    fed(broker.address(), &["produce", "jobs"], "a\n").await?;
-    run(&broker, "group reset-offsets workers --share --topic jobs --to start --execute").await?;
+    broker.cli("produce jobs").input("a\n").succeed().await?;
+    broker.cli("group reset-offsets workers --share --topic jobs --to start --execute").succeed().await?;
     let (reader, writer) = std::io::pipe()?;
     drop(reader);
-    let mut command = program::command("pillion")?;
-    command.args(["consume", "jobs", "--share-group", "workers", "-b", broker.address()]).stdout(writer);
-    command.status().await?;
-    assert_eq!(run(&broker, "consume jobs --share-group workers --exit-at-end").await?, "a\n");
+    broker.cli("consume jobs --share-group workers").command()?.stdout(writer).status().await?;
+    assert_eq!(broker.cli("consume jobs --share-group workers --exit-at-end").succeed().await?, "a\n");
     Ok(())
 }
 
@@ -158,22 +140,22 @@ async fn a_record_that_cannot_be_printed_is_not_acknowledged() -> Result<()> {
 async fn the_work_queue_example_accepts_retries_and_rejects() -> Result<()> {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/queue/run.sh");
     // The first run installs the client, which must not count against the waits below.
-    let errors = String::from_utf8(Command::new(&script).output().await?.stderr)?;
+    let errors = String::from_utf8(tool(&script).output().await?.stderr)?;
     ensure!(errors.contains("Usage: worker.py"), "{errors}");
     let (broker, folder) = (start().await?, tempfile::tempdir()?);
-    run(&broker, "topic create jobs -p 1").await?;
-    run(&broker, "topic create dlq.jobs -p 1").await?;
-    run(&broker, "topic alter dlq.jobs --set errors.deadletterqueue.group.enable=true").await?;
+    broker.cli("topic create jobs -p 1").succeed().await?;
+    broker.cli("topic create dlq.jobs -p 1").succeed().await?;
+    broker.cli("topic alter dlq.jobs --set errors.deadletterqueue.group.enable=true").succeed().await?;
     let settings = "group config workers -s share.auto.offset.reset=earliest -s share.delivery.count.limit=3 \
                     -s errors.deadletterqueue.topic.name=dlq.jobs -s errors.deadletterqueue.copy.record.enable=true";
-    run(&broker, settings).await?;
-    fed(broker.address(), &["produce", "jobs"], "good\nflaky\ninvalid\nhopeless\n").await?;
+    broker.cli(settings).succeed().await?;
+    broker.cli("produce jobs").input("good\nflaky\ninvalid\nhopeless\n").succeed().await?;
 
     let job = r#"job=$(cat); echo "$job" >>attempts
         case $job in flaky) [ "$(grep -c flaky attempts)" = 2 ] || exit 75 ;; invalid) exit 1 ;; hopeless) exit 75 ;; esac"#;
-    let mut command = Command::new(script);
+    let mut command = tool(script);
     command.args([broker.address(), "jobs", "workers", "sh", "-c"]).arg(format!("cd \"$0\"; {job}")).arg(folder.path());
-    command.kill_on_drop(true);
+
     let mut worker = Program::start_silent("the worker", command)?;
     let finished = wait_for("the queue to be empty", || async {
         let described = describe(&broker, "workers").await.unwrap_or_default();
@@ -185,6 +167,6 @@ async fn the_work_queue_example_accepts_retries_and_rejects() -> Result<()> {
     let attempts = std::fs::read_to_string(folder.path().join("attempts"))?;
     let count = |job| attempts.lines().filter(|line| *line == job).count();
     assert_eq!(["good", "flaky", "invalid", "hopeless"].map(count), [1, 2, 1, 3]);
-    assert_eq!(run(&broker, "consume dlq.jobs -n 2").await?, "invalid\nhopeless\n");
+    assert_eq!(broker.cli("consume dlq.jobs -n 2").succeed().await?, "invalid\nhopeless\n");
     Ok(())
 }

@@ -1,25 +1,19 @@
 //! Host names, the metrics listener, protected topics and secrets.
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use pillion_client::{CommittedOffset, GroupMetadata};
-use pillion_tests::program::Program;
+use pillion_test_kit::{logged_address, output};
 use serde_json::json;
 
-use super::{Running, broker_command, request};
-use crate::sidecar::output;
+use super::{Broker, broker_with, request};
 
-async fn metrics_address(program: &Program) -> Result<String> {
-    const WORDS: &str = "health and metrics on http://";
-    let log = program.log_with(WORDS).await?;
-    let address = log.split(WORDS).nth(1).context("the log names the address")?;
-    Ok(address.chars().take_while(|character| character.is_ascii_digit() || ".:".contains(*character)).collect())
-}
+const METRICS: &str = "health and metrics on ";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn both_listeners_check_host_names_and_one_serves_only_health_and_metrics() -> Result<()> {
     let settings = ["ui.allowed.hosts=pillion,*.svc", "ui.metrics.listen=127.0.0.1:0", "ui.allow.writes=true"];
-    let broker = Running::start(&settings).await?;
-    let metrics = metrics_address(&broker.program).await?;
+    let broker = Broker::start(&settings).await?;
+    let metrics = logged_address(&broker.pillion, METRICS).await?;
     for (host, status) in [("pillion:9181", 200), ("p.shop.svc", 200), ("10.1.2.3:9181", 200), ("other.example", 403)] {
         for (address, path) in [(&broker.console, "/api/topics"), (&metrics, "/metrics"), (&metrics, "/healthz")] {
             assert_eq!(request(address, host, path, None).await?.0, status, "{host} {path}");
@@ -34,10 +28,8 @@ async fn both_listeners_check_host_names_and_one_serves_only_health_and_metrics(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_metrics_listener_works_without_the_web_console() -> Result<()> {
-    let data = tempfile::tempdir()?;
-    let command = broker_command(&data, &["ui.listen=none", "ui.metrics.listen=127.0.0.1:0"])?;
-    let mut program = Program::start("pillion broker", command).await?;
-    let (_, metrics) = request(&metrics_address(&program).await?, "localhost", "/metrics", None).await?;
+    let mut program = broker_with(&["ui.listen=none", "ui.metrics.listen=127.0.0.1:0"]).start().await?;
+    let (_, metrics) = request(&logged_address(&program, METRICS).await?, "localhost", "/metrics", None).await?;
     ensure!(metrics.contains("\npillion_broker_topics 0\n") && !program.log().contains("console on"), "{metrics}");
     program.terminate().await
 }
@@ -70,7 +62,7 @@ async fn the_shipped_deployments_restrict_hosts_and_probe_the_metrics_listener()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn internal_and_progress_topics_cannot_be_written() -> Result<()> {
-    let broker = Running::start(&["ui.allow.writes=true"]).await?;
+    let broker = Broker::start(&["ui.allow.writes=true"]).await?;
     let protected = [
         "__pillion-progress-7412345678901234567-pillion",
         "team.v1.7412345678901234567-orders_slot",
@@ -92,26 +84,25 @@ async fn internal_and_progress_topics_cannot_be_written() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn credentials_in_urls_and_otlp_settings_are_shown_nowhere() -> Result<()> {
-    let data = tempfile::tempdir()?;
     // It closes every connection, so the export fails.
     let collector = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-    let mut command = broker_command(&data, &["ui.trace.url=https://u:hunter2@traces/{traceId}?a=1&token=hunter2"])?;
-    command.env("OTEL_EXPORTER_OTLP_LOGS_ENDPOINT", format!("u:hunter2@{}/?key=hunter2", collector.local_addr()?));
-    command.env("OTEL_EXPORTER_OTLP_HEADERS", "Authorization: Basic hunter2==").env("OTEL_BLRP_SCHEDULE_DELAY", "20");
-    command.env("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf").env("OTEL_EXPORTER_OTLP_TIMEOUT", "100");
+    let command = broker_with(&["ui.trace.url=https://u:hunter2@traces/{traceId}?a=1&token=hunter2"]).envs([
+        ("OTEL_EXPORTER_OTLP_LOGS_ENDPOINT", &*format!("u:hunter2@{}/?key=hunter2", collector.local_addr()?)),
+        ("OTEL_EXPORTER_OTLP_HEADERS", "Authorization: Basic hunter2=="),
+        ("OTEL_BLRP_SCHEDULE_DELAY", "20"),
+        ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf"),
+        ("OTEL_EXPORTER_OTLP_TIMEOUT", "100"),
+    ]);
     let closing = tokio::spawn(async move { while collector.accept().await.is_ok() {} });
-    let program = Program::start("pillion broker", command).await?;
+    let program = command.start().await?;
     let log = program.log_with("cannot export log records").await?;
     closing.abort();
-    let console = crate::console::console(&program).await?;
-    let (_, overview) = request(&console, "localhost", "/api/overview", None).await?;
-    let (_, broker) = request(&console, "localhost", "/api/broker", None).await?;
+    let (overview, broker) = (program.get("/api/overview").await?.text, program.get("/api/broker").await?.text);
     ensure!(
         overview.contains("https://traces/{traceId}?a=1") && broker.contains("cannot export log"),
         "{overview}{broker}"
     );
-    let refused = broker_command(&data, &["ui.sagas.url=http://u:hunter2@orders"])?.output().await?;
-    let refusal = String::from_utf8(refused.stderr)?;
+    let (_, _, refusal) = broker_with(&["ui.sagas.url=http://u:hunter2@orders"]).data(program.data()).output().await?;
     ensure!(refusal.contains("ui.sagas.url"), "{refusal}");
     for text in [log, overview, broker, refusal] {
         ensure!(!text.contains("hunter2"), "{text}");

@@ -3,7 +3,7 @@
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
-use pillion_tests::waiting::{PATIENCE, wait_for};
+use pillion_test_kit::{PATIENCE, Pillion, wait_for};
 use pillion_trace_context::telemetry;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader, Lines};
@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use tokio::process::{Child, ChildStderr, Command};
 use tokio::time::timeout;
 
-use super::{broker_command, connect, request};
+use super::{broker_with, connect, request};
 
 type Log = Lines<BufReader<ChildStderr>>;
 
@@ -34,7 +34,7 @@ async fn send_malformed(address: &str) -> Result<()> {
 
 /// Starts a broker, stops reading its log, and sends requests until it has dropped lines.
 async fn stalled_broker(data: &tempfile::TempDir) -> Result<(Child, Log)> {
-    let mut command = broker_command(data, &["log.level=trace"])?;
+    let mut command = broker_with(&["log.level=trace"]).data(data).command()?;
     let mut child = command.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let mut log = BufReader::new(child.stderr.take().context("stderr is piped")?).lines();
     let line: serde_json::Value = serde_json::from_str(&line_with(&mut log, "console on").await?)?;
@@ -77,9 +77,7 @@ async fn a_stalled_log_does_not_prevent_a_clean_stop() -> Result<()> {
 async fn a_fatal_error_follows_the_log_lines_before_it() -> Result<()> {
     let data = tempfile::tempdir()?;
     let taken = std::net::TcpListener::bind("127.0.0.1:0")?;
-    let mut command = pillion_tests::program::command("pillion")?;
-    command.args(["broker", "--set=ui.listen=127.0.0.1:0", "--listen", &taken.local_addr()?.to_string()]);
-    let log = String::from_utf8(command.arg("--data-dir").arg(data.path()).output().await?.stderr)?;
+    let (_, _, log) = Pillion::server("broker").listen(taken.local_addr()?).data(&data).output().await?;
     let last = log.lines().last().unwrap_or_default();
     ensure!(log.contains("console on") && last.starts_with("pillion: cannot listen on"), "{log}");
     Ok(())

@@ -6,11 +6,12 @@ use futures_util::future::try_join_all;
 use pillion_client::{
     CommittedOffset, Compression, GroupMetadata, Header, ProducerConfig, ProducerRecord, TransactionalConfig,
 };
+use pillion_test_kit::Process;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::{Running, head, request};
+use super::{Broker, request};
 
 /// The default budget in a container of 64 MiB.
 const SHIPPED: &str = "memory.budget.bytes=40265280";
@@ -26,7 +27,7 @@ fn numbers(found: &Value, member: &str) -> Vec<i64> {
     found["records"].as_array().into_iter().flatten().filter_map(|record| record[member].as_i64()).collect()
 }
 
-impl Running {
+impl Broker {
     /// Produces each record in a batch of its own.
     async fn produce(&self, compression: Compression, records: impl IntoIterator<Item = ProducerRecord>) -> Result<()> {
         let producer = self.client.producer(ProducerConfig { compression, ..ProducerConfig::default() });
@@ -38,27 +39,22 @@ impl Running {
 
     /// The growth of the peak resident memory during `work`, in MiB.
     async fn growth(&self, work: impl Future<Output = Result<()>>) -> Result<u64> {
-        let process = format!("/proc/{}", self.program.process_id().context("it runs")?);
-        let status = std::fs::read_to_string(format!("{process}/status"))?;
-        let kib = |status: &str, name: &str| {
-            let line = status.lines().find_map(|line| line.strip_prefix(name));
-            line.and_then(|line| line.trim().trim_end_matches(" kB").parse::<u64>().ok()).context("a size")
-        };
-        let before = kib(&status, "RssAnon:")?;
+        let process = Process::new(self.pillion.process_id().context("it runs")?);
+        let before = process.approximate_own_bytes()?;
         let (mut peak, mut work) = (before, std::pin::pin!(work));
         loop {
             tokio::select! {
-                done = &mut work => return done.map(|()| (peak - before) >> 10),
+                done = &mut work => return done.map(|()| (peak - before) >> 20),
                 () = tokio::time::sleep(std::time::Duration::from_millis(1)) => {}
             }
-            peak = peak.max(kib(&std::fs::read_to_string(format!("{process}/status"))?, "RssAnon:")?);
+            peak = peak.max(process.approximate_own_bytes()?);
         }
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_views_of_large_records_stay_within_the_budget() -> Result<()> {
-    let broker = Running::start(&[SHIPPED]).await?;
+    let broker = Broker::start(&[SHIPPED]).await?;
     broker.create(&["t"], 6).await?;
     let value = Bytes::from("x".repeat(900_000) + "needle");
     broker.produce(Compression::None, (0..48).map(|number| record(number % 6, number.into(), value.clone()))).await?;
@@ -81,7 +77,7 @@ async fn concurrent_views_of_large_records_stay_within_the_budget() -> Result<()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_compressed_record_larger_than_the_pool_is_searched_to_its_end() -> Result<()> {
-    let broker = Running::start(&[SHIPPED, "message.max.bytes=20000000"]).await?;
+    let broker = Broker::start(&[SHIPPED, "message.max.bytes=20000000"]).await?;
     broker.create(&["t"], 1).await?;
     let needle = "0123456789".repeat(500);
     let headers = vec![Header { key: "kind".into(), value: Some("large one".into()) }];
@@ -102,7 +98,7 @@ async fn a_compressed_record_larger_than_the_pool_is_searched_to_its_end() -> Re
 
 #[tokio::test(flavor = "multi_thread")]
 async fn batches_that_do_not_fit_are_reported_and_the_others_are_shown() -> Result<()> {
-    let broker = Running::start(&[SMALL]).await?;
+    let broker = Broker::start(&[SMALL]).await?;
     broker.create(&["t"], 1).await?;
     broker
         .produce(Compression::None, [record(0, 1, "a"), record(0, 2, vec![b'x'; 600_000]), record(0, 3, "b")])
@@ -118,12 +114,12 @@ async fn batches_that_do_not_fit_are_reported_and_the_others_are_shown() -> Resu
         let (status, body) = broker.get(&format!("/api/message?topic=t&partition=0&offset={offset}")).await?;
         ensure!(status == 507 && body.contains("memory.budget.bytes"), "{status} {body}");
     }
-    broker.program.log_with("the batch of this record is too large").await.map(drop)
+    broker.pillion.log_with("the batch of this record is too large").await.map(drop)
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_newest_records_are_found_across_uneven_partitions_without_aborted_ones() -> Result<()> {
-    let broker = Running::start(&["transaction.state.log.num.partitions=1"]).await?;
+    let broker = Broker::start(&["transaction.state.log.num.partitions=1"]).await?;
     broker.create(&["t"], 3).await?;
     broker
         .produce(Compression::None, (0..40).map(|time| record(if time < 10 { time % 2 } else { 2 }, time.into(), "v")))
@@ -154,17 +150,17 @@ async fn the_newest_records_are_found_across_uneven_partitions_without_aborted_o
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_request_past_the_budget_is_refused_while_probes_and_scrapes_are_served() -> Result<()> {
-    let broker = Running::start(&[SMALL, "ui.allow.writes=true"]).await?;
+    let broker = Broker::start(&[SMALL, "ui.allow.writes=true"]).await?;
     broker.create(&["t"], 1).await?;
     // A request that waits for its body holds the memory of a search. The server asks for the body once it has that.
     let mut holding = TcpStream::connect(&broker.console).await?;
-    holding
-        .write_all((head("localhost", "/api/messages", Some(2)) + "expect: 100-continue\r\n\r\n").as_bytes())
-        .await?;
+    let head = "POST /api/messages HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\nx-pillion-console: 1\r\n\
+                content-type: application/json\r\ncontent-length: 2\r\nexpect: 100-continue\r\n\r\n";
+    holding.write_all(head.as_bytes()).await?;
     holding.read_u8().await?;
     let (status, body) = broker.get("/api/messages?topic=t").await?;
     ensure!(status == 503 && body.contains("memory.budget.bytes"), "{status} {body}");
-    broker.program.log_with("raise memory.budget.bytes").await?;
+    broker.pillion.log_with("raise memory.budget.bytes").await?;
     for path in ["/healthz", "/metrics", "/api/overview", "/api/topics", "/"] {
         assert_eq!(broker.get(path).await?.0, 200, "{path}");
     }
@@ -180,7 +176,7 @@ async fn a_request_past_the_budget_is_refused_while_probes_and_scrapes_are_serve
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lists_and_metrics_are_bounded_by_size_and_say_what_they_omit() -> Result<()> {
-    let broker = Running::start(&[SHIPPED]).await?;
+    let broker = Broker::start(&[SHIPPED]).await?;
     let topics: Vec<String> = (0..600).map(|number| format!("{number:03}{}", "t".repeat(240))).collect();
     broker.create(&topics, 1).await?;
     for number in 0..30 {
@@ -217,7 +213,7 @@ async fn lists_and_metrics_are_bounded_by_size_and_say_what_they_omit() -> Resul
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_response_of_the_cluster_that_does_not_fit_is_refused() -> Result<()> {
-    let broker = Running::start(&[SMALL]).await?;
+    let broker = Broker::start(&[SMALL]).await?;
     broker.create(&["t"], 100).await?;
     let metadata = Some("m".repeat(3_000));
     let offset = |partition| CommittedOffset {

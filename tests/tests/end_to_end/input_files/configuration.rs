@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
 use anyhow::{Result, ensure};
-use pillion_tests::program::{self, Program};
+use pillion_test_kit::{Pillion, Program, program, tool};
 use rustix::process::Signal;
 
 use super::{Run, config_of, utf16};
@@ -60,9 +60,9 @@ async fn an_env_file_may_have_crlf_and_booleans_in_any_case() {
         ("auto.init", "true"),
         ("ui.allow.writes", "false"),
     ]);
-    let mut command = program::command("pillion").unwrap();
-    let output = command.arg("config").env("PILLION_LOG_DIRS", OsStr::from_bytes(b"s\xfcd")).output().await.unwrap();
-    assert!(String::from_utf8_lossy(&output.stderr).contains("PILLION_LOG_DIRS is not UTF-8"), "{output:?}");
+    let command = Pillion::new("config").envs([("PILLION_LOG_DIRS", OsStr::from_bytes(b"s\xfcd"))]);
+    let (_, _, stderr) = command.output().await.unwrap();
+    assert!(stderr.contains("PILLION_LOG_DIRS is not UTF-8"), "{stderr}");
 }
 
 #[tokio::test]
@@ -91,10 +91,10 @@ async fn every_file_has_a_size_limit() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_configuration_from_a_pipe_survives_a_reload() -> Result<()> {
     let data = tempfile::tempdir()?;
-    let mut command = tokio::process::Command::new("bash");
+    let mut command = tool("bash");
     let script = r#"exec "$0" broker --listen 127.0.0.1:0 --data-dir "$1" --set ui.listen=none \
         --config <(printf 'process.roles=broker,controller\nnum.partitions=3\n')"#;
-    command.args(["-c", script]).arg(program::path("pillion")?).arg(data.path()).kill_on_drop(true);
+    command.args(["-c", script]).arg(program::path("pillion")?).arg(data.path());
     let mut broker = Program::start("pillion broker", command).await?;
     broker.signal(Signal::HUP)?;
     broker.log_with("the configuration was reloaded").await?;

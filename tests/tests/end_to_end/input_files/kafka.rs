@@ -1,7 +1,7 @@
 //! Kafka's `server.properties`, and the variables of its container images.
 
 use anyhow::{Context, Result, ensure};
-use pillion_tests::program::{self, Program};
+use pillion_test_kit::{Pillion, Program};
 use serde_json::{Value, json};
 
 use super::{Outcome, Run, config_of};
@@ -51,10 +51,7 @@ async fn delete_topic_enable_of_a_file_reaches_the_broker() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let file = directory.path().join("server.properties");
     std::fs::write(&file, "delete.topic.enable FALSE\r")?;
-    let mut command = program::command("pillion")?;
-    command.args(["broker", "--listen", "127.0.0.1:0", "--config"]).arg(&file);
-    command.arg("--data-dir").arg(directory.path().join("data"));
-    let mut broker = Program::start("pillion broker", command).await?;
+    let mut broker = Pillion::server("broker --config").arg(&file).start().await?;
     let topic = async |words: &[&str]| {
         Run::default().pillion(&[&["topic"], words, &["-b", broker.first_line()]].concat()).await
     };
@@ -146,7 +143,7 @@ async fn the_compose_file_of_the_documentation_starts_a_broker() -> Result<()> {
     let compose = page.split("```yaml").nth(1).and_then(|rest| rest.split("```").next()).context("no compose file")?;
     let lines = compose.lines().filter_map(|line| line.split(" #").next()?.trim().split_once(": "));
     let data = tempfile::tempdir()?;
-    let mut command = program::command("pillion")?;
+    let mut command = Pillion::new("broker --set ui.listen=127.0.0.1:0").command()?;
     for (name, value) in lines.filter(|(name, _)| name.contains("KAFKA_")) {
         // The test has free loopback ports and a temporary directory in place of the container's.
         let value = value.replace("://:9092", "://127.0.0.1:0").replace("://:19092", "://127.0.0.1:0");
@@ -154,7 +151,7 @@ async fn the_compose_file_of_the_documentation_starts_a_broker() -> Result<()> {
             value.replace("localhost:9092", "127.0.0.1").replace("/var/lib/kafka/data", &data.path().to_string_lossy());
         command.env(name, value.trim_matches('"'));
     }
-    command.arg("broker").env("KAFKA_CREATE_TOPICS", "orders:2:1, prices:1:1:compact");
+    command.env("KAFKA_CREATE_TOPICS", "orders:2:1, prices:1:1:compact");
     let mut broker = Program::start("pillion broker", command).await?;
     let address = broker.first_line();
     ensure!(Run { input: b"a\n", ..Run::default() }.pillion(&["produce", "auto", "-b", address]).await.code == 0);

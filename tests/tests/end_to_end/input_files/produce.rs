@@ -3,20 +3,20 @@
 use std::cell::Cell;
 
 use anyhow::Result;
+use pillion_test_kit::{Pillion, Running};
 use serde_json::{Value, json};
 
 use super::{Outcome, Run, utf16};
-use crate::sidecar::Broker;
 
 /// A broker with a new topic for each input.
 struct Topics {
-    broker: Broker,
+    broker: Running,
     count: Cell<u32>,
 }
 
 impl Topics {
     async fn start() -> Result<Self> {
-        Ok(Self { broker: Broker::start(&[]).await?, count: Cell::new(0) })
+        Ok(Self { broker: Pillion::server("broker").start().await?, count: Cell::new(0) })
     }
 
     /// The outcome of `pillion produce`, and the topic's records as `pillion consume --json` prints them.

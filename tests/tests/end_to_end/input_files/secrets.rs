@@ -1,7 +1,7 @@
 //! No message about the configuration has a secret or a control character in it.
 
 use anyhow::{Result, ensure};
-use pillion_tests::program::{self, Program};
+use pillion_test_kit::Pillion;
 use rustix::process::Signal;
 
 use super::{Outcome, Run, config_of};
@@ -81,10 +81,7 @@ async fn a_failed_reload_logs_no_secret() -> Result<()> {
     let directory = tempfile::tempdir()?;
     let file = directory.path().join("server.properties");
     std::fs::write(&file, "")?;
-    let mut command = program::command("pillion")?;
-    command.args(["broker", "--listen", "127.0.0.1:0", "--config"]).arg(&file);
-    command.arg("--data-dir").arg(directory.path().join("data"));
-    let mut broker = Program::start("pillion broker", command).await?;
+    let mut broker = Pillion::server("broker --config").arg(&file).start().await?;
     std::fs::write(&file, format!("ssl.key.password={SECRET}\n{SECRET}\nui.sagas.url=http://u:{SECRET}@host\n"))?;
     broker.signal(Signal::HUP)?;
     broker.log_with("the configuration was not reloaded").await?;
