@@ -9,9 +9,8 @@ from pathlib import Path
 from typing import Any
 
 import kafka
-from harness import Failed, Program, free_ports, pillion_broker, wait_for
+from harness import Failed, Postgres, Program, free_ports, pillion_broker, wait_for
 from measuring import memory_limited, must
-from postgres import Postgres
 from protocol import Connection, errors
 
 STREAM_TOPIC, OUTBOX_TOPIC = "stream", "outbox.event.order"

@@ -5,8 +5,7 @@ import signal
 from contextlib import contextmanager
 from pathlib import Path
 
-from harness import run
-from postgres import Postgres, binaries
+from harness import Postgres, postgres_binaries, run
 
 HERE = Path(__file__).resolve().parent
 STEPS = (HERE / "changes.sql").read_text(encoding="utf-8").split("\n-- step\n")
@@ -49,7 +48,7 @@ class Database:
 
     def query(self, sql):
         """Runs a script, and returns the lines of its output."""
-        command = [f"{binaries()}/psql", "-XAtq", "-v", "ON_ERROR_STOP=1", self.url]
+        command = [f"{postgres_binaries()}/psql", "-XAtq", "-v", "ON_ERROR_STOP=1", self.url]
         return run(command, {"PGCLIENTENCODING": "UTF8"}, text=sql).splitlines()
 
     def streaming_connectors(self):

@@ -14,7 +14,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
-sys.path += [str(HERE.parent / "peers"), str(HERE.parent / "outgrow")]
+sys.path += [str(HERE.parent / "peers")]
 
 import avro
 import compare

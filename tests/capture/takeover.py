@@ -20,9 +20,8 @@ sys.path += [str(HERE.parent / name) for name in ("peers", "outgrow", "migration
 import connector
 import database
 import debezium
-from harness import Failed, Program, any_broker, run, scratch_folder, wait_for
+from harness import Failed, Program, any_broker, postgres_binaries, run, scratch_folder, wait_for
 from mirror import connect
-from postgres import binaries
 
 TOPICS = ["changes.public.customers", "changes.public.full_identity"]
 WRITERS = 3
@@ -86,7 +85,7 @@ def take_over(pillion, folder, stack, data, bootstrap, properties):
     with start_debezium(folder, data, properties, "--sink", "connect", "--bootstrap", bootstrap) as first:
         wait_for("Debezium's snapshot", lambda: first.check() or data.streaming_connectors(), 900, 1)
         data.query("SELECT pg_copy_logical_replication_slot('changes', 'witness')")
-        command = [f"{binaries()}/psql", "-X", data.url, "-c"]
+        command = [f"{postgres_binaries()}/psql", "-X", data.url, "-c"]
         writers = [
             stack.enter_context(
                 Program("a writer", [*command, WRITER.format(base=number * 1000000)], folder / "writers.log")

@@ -24,8 +24,8 @@ import time
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "outgrow"))
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "peers"))
 
-from harness import Failed, Program, pillion_broker, run, tail, wait_for  # noqa: E402
-from postgres import Postgres, Writer  # noqa: E402
+from harness import Failed, Postgres, Program, pillion_broker, run, tail, wait_for  # noqa: E402
+from postgres import Writer  # noqa: E402
 from reading import check, events  # noqa: E402
 
 WRITERS = 4

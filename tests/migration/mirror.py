@@ -15,8 +15,8 @@ from pathlib import Path
 TESTS = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(TESTS / "peers"), str(TESTS / "outgrow")]
 
-from harness import KAFKA, Failed, Program, any_broker, run, scratch_folder, wait_for
-from postgres import Postgres, Writer
+from harness import KAFKA, Failed, Postgres, Program, any_broker, run, scratch_folder, wait_for
+from postgres import Writer
 from protocol import Connection
 from reading import TOPICS, check, events
 

@@ -18,11 +18,9 @@ import sys
 import tempfile
 import time
 
-sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "outgrow"))
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent.parent / "peers"))
 
-from harness import Failed, Program, free_ports, run, tail, wait_for  # noqa: E402
-from postgres import Postgres  # noqa: E402
+from harness import Failed, Postgres, Program, free_ports, run, tail, wait_for  # noqa: E402
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 INSTALL = "cargo install --locked --path pillion"

@@ -22,9 +22,9 @@ import time
 
 sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "peers"))
 
-from harness import Failed, Program, pillion_broker, run, wait_for  # noqa: E402
+from harness import Failed, Postgres, Program, pillion_broker, run, wait_for  # noqa: E402
 from kafka import Cluster  # noqa: E402
-from postgres import Postgres, Writer  # noqa: E402
+from postgres import Writer  # noqa: E402
 from reading import TOPICS, check, events  # noqa: E402
 
 WRITERS = 4

@@ -10,14 +10,13 @@ from decimal import Decimal
 from pathlib import Path
 
 TESTS = Path(__file__).resolve().parent.parent
-sys.path[:0] = [str(TESTS / "peers"), str(TESTS / "outgrow")]
+sys.path[:0] = [str(TESTS / "peers")]
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, TopicPartition
 from confluent_kafka.schema_registry import SchemaRegistryClient
 from confluent_kafka.schema_registry.avro import AvroDeserializer
 from confluent_kafka.serialization import MessageField, SerializationContext
-from harness import Failed, Program, free_ports, pillion_broker, run, scratch_folder, tail, wait_for
-from postgres import Postgres
+from harness import Failed, Postgres, Program, free_ports, pillion_broker, run, scratch_folder, tail, wait_for
 
 TOPIC = "pillion.public.items"
 TABLE = """

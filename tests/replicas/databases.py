@@ -7,9 +7,9 @@ import subprocess
 from functools import cache
 from pathlib import Path
 
-from harness import Program, run, wait_for
+from harness import OUTBOX_TABLE, Program, is_user, postgres_binaries, run, wait_for
 from network import Host, Network
-from postgres import TABLE, Writer, binaries, is_user
+from postgres import Writer
 
 # No fault drops the page cache, so syncs would only cost time.
 SETTINGS = "listen_addresses=* unix_socket_directories= wal_level=logical fsync=off shared_buffers=16MB autovacuum=off"
@@ -26,7 +26,7 @@ def server_binaries() -> str:
 
 class Server:
     def __init__(self, host: Host, folder: Path) -> None:
-        self.host, self.binaries = host, binaries()
+        self.host, self.binaries = host, postgres_binaries()
         self.url = f"postgresql://postgres@{host.address}/postgres"
         self._data, self._log = folder / host.name, folder / f"{host.name}.log"
         self._user = "postgres" if is_user("postgres") else "nobody"
@@ -94,7 +94,7 @@ class Database:
         self.url = f"postgresql://postgres@{','.join(host.address for host in self.hosts)}/postgres?connect_timeout=1"
         self._timeline, self._is_repaired, self._writers = 1, True, 0
         self.primary.create()
-        self.primary.query(TABLE)
+        self.primary.query(OUTBOX_TABLE)
         self.standby.follow(self.primary)
 
     def start_writing(self) -> None:

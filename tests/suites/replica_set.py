@@ -6,8 +6,7 @@ import tempfile
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from harness import any_broker, wait_for
-from postgres import Postgres
+from harness import Postgres, any_broker, wait_for
 
 # A busy machine must not cause an election.
 TIMEOUTS = {"cluster.session.timeout.ms": 20_000, "replica.lag.time.max.ms": 30_000}

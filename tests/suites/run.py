@@ -24,7 +24,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
-sys.path[:0] = [str(Path(__file__).resolve().parent.parent / name) for name in ("peers", "outgrow")]
+sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "peers"))
 
 from harness import KAFKA, Failed, any_broker  # noqa: E402
 from protocol import Connection, scram_credential  # noqa: E402

@@ -7,10 +7,9 @@ from contextlib import ExitStack
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-sys.path += [str(Path(__file__).resolve().parents[2] / name) for name in ("peers", "outgrow")]
+sys.path.append(str(Path(__file__).resolve().parents[2] / "peers"))
 
-from harness import Failed, Program, free_ports, run, scratch_folder, wait_for
-from postgres import Postgres
+from harness import Failed, Postgres, Program, free_ports, run, scratch_folder, wait_for
 
 MEMBER = """\
 capture = "tables"
