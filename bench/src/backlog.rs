@@ -4,7 +4,6 @@
 //! poll's answer: that is what others feel. Invariant: success is told only when every partition gave back exactly the
 //! batches it acknowledged, in number, content and order. Nothing but one batch a partition is ever in memory here.
 
-mod control_group;
 mod digest;
 mod filling;
 mod probe;
@@ -16,13 +15,12 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 
-use self::control_group::ControlGroup;
 use self::digest::Digest;
 use self::filling::Filling;
 use self::probe::{Felt, Probe};
 use self::reading::Reading;
 use crate::batch::BatchShape;
-use crate::children::OwnFolder;
+use crate::children::{OwnFolder, own_cgroup};
 use crate::connection::Connection;
 use crate::figures::number;
 use crate::load::Target;
@@ -99,7 +97,7 @@ impl Backlog {
         let folder = OwnFolder::data(&self.directory, "backlog")?;
         self.check_space(folder.path())?;
         let memory = number(self.memory as f64 / 1e6);
-        let group = ControlGroup::new(self.memory);
+        let group = own_cgroup(self.memory);
         match &group {
             Ok(group) => eprintln!("the broker has {memory} MB with its page cache ({})", group.version()),
             Err(reason) => eprintln!("THE MEMORY LIMIT IS NOT APPLIED: {reason:#}"),
@@ -109,7 +107,7 @@ impl Backlog {
             Ok(group) => group.wrap(&command),
             Err(_) => command,
         };
-        let mut server = program.start(folder.path(), durability, wrap)?;
+        let mut server = program.start_with(folder.path(), durability, &[], wrap)?;
         let phases = self.phases(&server.target()).or_else(|error| {
             server.check_running()?;
             Err(error)

@@ -10,12 +10,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child as StandardChild, Command, ExitStatus, Stdio};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
+use pillion_test_kit::polling::poll;
+use pillion_test_kit::{Cgroup, Process};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
-
-use crate::process::Process;
 
 /// How long a child may take to end when asked to.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(60);
@@ -23,12 +23,13 @@ const STOP_WAIT_MAX: Duration = Duration::from_secs(60);
 const KILL_WAIT_MAX: Duration = Duration::from_secs(10);
 
 static LEFTOVERS: Mutex<Leftovers> =
-    Mutex::new(Leftovers { children: Vec::new(), paused: Vec::new(), folders: Vec::new() });
+    Mutex::new(Leftovers { children: Vec::new(), paused: Vec::new(), cgroups: Vec::new(), folders: Vec::new() });
 
 struct Leftovers {
     children: Vec<Pid>,
     paused: Vec<Pid>,
-    folders: Vec<Folder>,
+    cgroups: Vec<PathBuf>,
+    folders: Vec<PathBuf>,
 }
 
 fn leftovers() -> MutexGuard<'static, Leftovers> {
@@ -70,18 +71,21 @@ fn end_all() {
         // It may have ended by itself.
         let _ = kill_process_group(*child, Signal::KILL);
     }
-    let deadline = Instant::now() + KILL_WAIT_MAX;
-    while leftovers.children.iter().any(|child| is_alive(*child)) && Instant::now() < deadline {
-        thread::sleep(Duration::from_millis(5));
+    wait_at_most(KILL_WAIT_MAX, || !leftovers.children.iter().any(|child| is_alive(*child)));
+    for cgroup in &leftovers.cgroups {
+        wait_at_most(KILL_WAIT_MAX, || fs::remove_dir(cgroup).is_ok() || !cgroup.exists());
     }
-    for folder in leftovers.folders.iter().rev() {
-        folder.remove();
-    }
+    leftovers.folders.iter().rev().for_each(|folder| remove(folder));
+}
+
+/// Waits for a step of a clean-up, which continues after a timeout too.
+fn wait_at_most(timeout: Duration, is_done: impl Fn() -> bool) {
+    let _ = poll("the clean-up", Duration::from_millis(1), timeout, || Ok(is_done().then_some(())));
 }
 
 /// Whether the process still runs: one that has ended but that nobody has waited for does not.
 fn is_alive(pid: Pid) -> bool {
-    let stat = fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).unwrap_or_default();
+    let stat = Process::new(pid.as_raw_pid().cast_unsigned()).read("stat").unwrap_or_default();
     stat.rsplit_once(')').is_some_and(|(_, rest)| !rest.trim_start().starts_with('Z'))
 }
 
@@ -152,10 +156,7 @@ impl Child {
     pub(crate) fn stop(mut self) -> Result<ExitStatus> {
         // It may have ended in this moment; waiting for it tells.
         let _ = kill_process(self.pid, Signal::TERM);
-        let deadline = Instant::now() + STOP_WAIT_MAX;
-        while is_alive(self.pid) && Instant::now() < deadline {
-            thread::sleep(Duration::from_millis(1));
-        }
+        wait_at_most(STOP_WAIT_MAX, || !is_alive(self.pid));
         self.end()
     }
 
@@ -216,39 +217,17 @@ impl Drop for Paused {
     }
 }
 
-/// A folder that is removed with everything in it when dropped.
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Folder {
-    Data(PathBuf),
-    /// The kernel's: holds no files of ours and goes once its processes have gone.
-    ControlGroup(PathBuf),
-}
-
-impl Folder {
-    fn remove(&self) {
-        match self {
-            Self::Data(path) => {
-                if let Err(error) = fs::remove_dir_all(path) {
-                    eprintln!("pillion-bench: cannot remove {}: {error}", path.display());
-                }
-            }
-            Self::ControlGroup(path) => {
-                let deadline = Instant::now() + KILL_WAIT_MAX;
-                while let Err(error) = fs::remove_dir(path) {
-                    if Instant::now() > deadline {
-                        eprintln!("pillion-bench: cannot remove {}: {error}", path.display());
-                        return;
-                    }
-                    thread::sleep(Duration::from_millis(10));
-                }
-            }
-        }
-    }
+/// Creates a memory cgroup that is also removed when a signal ends this process.
+pub(crate) fn own_cgroup(memory_bytes: u64) -> Result<Cgroup> {
+    let mut leftovers = leftovers();
+    let cgroup = Cgroup::create("pillion-bench", memory_bytes)?;
+    leftovers.cgroups.push(cgroup.path().to_owned());
+    Ok(cgroup)
 }
 
 /// A folder of our own; removed when dropped.
 #[derive(Debug)]
-pub(crate) struct OwnFolder(Folder);
+pub(crate) struct OwnFolder(PathBuf);
 
 impl OwnFolder {
     /// Makes a new folder below `parent`, and `parent` where it is missing.
@@ -258,37 +237,29 @@ impl OwnFolder {
     pub(crate) fn data(parent: &Path, name: &str) -> Result<Self> {
         let path = std::path::absolute(parent)?.join(format!("{name}-{}", std::process::id()));
         fs::create_dir_all(parent).with_context(|| format!("cannot create {}", parent.display()))?;
-        Self::register(Folder::Data(path))
-    }
-
-    /// Makes a new control group.
-    ///
-    /// # Errors
-    /// When it cannot be made.
-    pub(crate) fn control_group(path: PathBuf) -> Result<Self> {
-        Self::register(Folder::ControlGroup(path))
-    }
-
-    fn register(folder: Folder) -> Result<Self> {
         let mut leftovers = leftovers();
-        let (Folder::Data(path) | Folder::ControlGroup(path)) = &folder;
-        fs::create_dir(path).with_context(|| format!("cannot create {}", path.display()))?;
-        leftovers.folders.push(folder.clone());
-        Ok(Self(folder))
+        fs::create_dir(&path).with_context(|| format!("cannot create {}", path.display()))?;
+        leftovers.folders.push(path.clone());
+        Ok(Self(path))
     }
 
     /// Where it is.
     pub(crate) fn path(&self) -> &Path {
-        let (Folder::Data(path) | Folder::ControlGroup(path)) = &self.0;
-        path
+        &self.0
     }
 }
 
 impl Drop for OwnFolder {
     fn drop(&mut self) {
         let mut leftovers = leftovers();
-        self.0.remove();
+        remove(&self.0);
         leftovers.folders.retain(|folder| *folder != self.0);
+    }
+}
+
+fn remove(folder: &Path) {
+    if let Err(error) = fs::remove_dir_all(folder) {
+        eprintln!("pillion-bench: cannot remove {}: {error}", folder.display());
     }
 }
 

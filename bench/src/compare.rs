@@ -322,13 +322,13 @@ impl Run<'_> {
             eprintln!("starting and warming up Kafka");
             // By default it would remove a deleted topic's files a minute later, during another load.
             let settings = [KAFKA_PAUSE_SETTING, ("log.segment.delete.delay.ms", "0")];
-            let server = kafka.start_with(&folder.path().join("kafka"), durability, &settings, |command| command)?;
+            let server = kafka.start(&folder.path().join("kafka"), durability, &settings)?;
             options.measure_broker(&server, durability, 0)?;
             brokers.push((Side::Kafka, Some(Paused::new(server.process())?), server));
         }
         for (index, binary) in self.binaries.iter().enumerate() {
             let (pillion, folder) = (Program::Pillion(binary.clone()), folder.path().join(index.to_string()));
-            let server = pillion.start_with(&folder, durability, &settings, |command| command)?;
+            let server = pillion.start(&folder, durability, &settings)?;
             brokers.push((Side::Build(index), Some(Paused::new(server.process())?), server));
         }
         let sides: Vec<Side> = brokers.iter().map(|(side, ..)| *side).collect();

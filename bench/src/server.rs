@@ -3,19 +3,20 @@
 mod kafka;
 
 use std::fs;
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+pub(crate) use pillion_test_kit::Kafka;
+use pillion_test_kit::polling::poll;
+use pillion_test_kit::{Pillion, Process};
+use pillion_test_postgres::HeldPort;
 
-pub(crate) use self::kafka::{KAFKA_PAUSE_SETTING, Kafka};
+pub(crate) use self::kafka::KAFKA_PAUSE_SETTING;
 use crate::children::Child;
 use crate::connection::Connection;
 use crate::load::Target;
-use crate::process::Process;
 
 /// Between two looks whether a broker answers.
 const LOOK: Duration = Duration::from_micros(200);
@@ -87,18 +88,13 @@ impl Program {
         }
     }
 
-    /// Starts it in `folder`, which keeps its data and its log, and waits until it answers. `wrap` may change how the
-    /// process is started.
-    pub(crate) fn start(
-        &self,
-        folder: &Path,
-        durability: Durability,
-        wrap: impl FnOnce(Command) -> Command,
-    ) -> Result<Server> {
-        self.start_with(folder, durability, &[], wrap)
+    /// Starts it in `folder`, which keeps its data and its log, and waits for its first response. The `settings` have
+    /// the same names for every broker.
+    pub(crate) fn start(&self, folder: &Path, durability: Durability, settings: &[(&str, &str)]) -> Result<Server> {
+        self.start_with(folder, durability, settings, |command| command)
     }
 
-    /// The same, with settings that have the same name for every broker.
+    /// Like [`Program::start`], but `wrap` may change how the process is started.
     pub(crate) fn start_with(
         &self,
         folder: &Path,
@@ -107,65 +103,41 @@ impl Program {
         wrap: impl FnOnce(Command) -> Command,
     ) -> Result<Server> {
         fs::create_dir_all(folder)?;
-        let port = free_port()?;
-        let address = format!("127.0.0.1:{port}");
-        let mut command = match self {
-            Self::Pillion(binary) => pillion_command(binary, folder, &address, durability, settings),
-            Self::Kafka(kafka) => kafka.command(folder, [port, free_port()?], durability, settings)?,
+        let ports = [HeldPort::any()?, HeldPort::any()?];
+        let [broker, controller] = ports.each_ref().map(HeldPort::address);
+        let address = broker.to_string();
+        let command = match self {
+            Self::Pillion(binary) => {
+                let durability = if durability == Durability::Synced { "sync" } else { "async" };
+                let pillion = Pillion::new("broker --data-dir").arg(folder.join("data")).args(["--listen", &address]);
+                let settings = [&[("ui.listen", "127.0.0.1:0"), ("log.durability", durability)], settings].concat();
+                let pillion = pillion.set(settings.iter().map(|(name, value)| format!("{name}={value}")));
+                pillion.binary(binary).current_dir(folder).command()?.into_std()
+            }
+            Self::Kafka(installation) => {
+                kafka::command(installation, folder, [broker, controller], durability, settings)?
+            }
             Self::Null(binary) => {
                 let mut command = Command::new(binary);
                 command.args(["null", "--listen", &address]);
                 command
             }
         };
-        for (variable, _) in std::env::vars_os() {
-            let name = variable.to_string_lossy();
-            if name.starts_with("PILLION_") || name.starts_with("OTEL_") {
-                command.env_remove(&variable);
-            }
-        }
-        let log = folder.join(format!("{}.log", self.name()));
         let begun = Instant::now();
-        let child = Child::start(self.name(), wrap(command), &log)?;
-        Server::wait(child, address, begun)
+        let mut child = Child::start(self.name(), wrap(command), &folder.join(format!("{}.log", self.name())))?;
+        let responded = poll(&address, LOOK, START_WAIT_MAX, || {
+            let response = Connection::open(&address).and_then(|mut connection| connection.greet());
+            if response.is_ok() { Ok(Some(())) } else { child.check_running().map(|()| None) }
+        });
+        let started_in = begun.elapsed();
+        child.check_running()?;
+        responded.with_context(|| child.end_of_log())?;
+        let started_cpu = Process::new(child.id()).cpu_time()?;
+        Ok(Server { child, address, started_in, started_cpu })
     }
-}
-
-fn pillion_command(
-    binary: &Path,
-    folder: &Path,
-    address: &str,
-    durability: Durability,
-    settings: &[(&str, &str)],
-) -> Command {
-    let durability = match durability {
-        Durability::Written => "log.durability=async",
-        Durability::Synced => "log.durability=sync",
-    };
-    let mut command = Command::new(binary);
-    command.arg("broker").arg("--data-dir").arg(folder.join("data"));
-    command.args(["--listen", address, "--set", durability]).current_dir(folder);
-    for (name, value) in settings {
-        command.arg("--set").arg(format!("{name}={value}"));
-    }
-    command
 }
 
 impl Server {
-    fn wait(mut child: Child, address: String, begun: Instant) -> Result<Self> {
-        loop {
-            if Connection::open(&address).and_then(|mut connection| connection.greet()).is_ok() {
-                break;
-            }
-            child.check_running()?;
-            ensure!(begun.elapsed() < START_WAIT_MAX, "no response from {address}:\n{}", child.end_of_log());
-            thread::sleep(LOOK);
-        }
-        let started_in = begun.elapsed();
-        let started_cpu = Process::new(child.id()).cpu_time()?;
-        Ok(Self { child, address, started_in, started_cpu })
-    }
-
     /// Its address.
     pub(crate) fn address(&self) -> &str {
         &self.address
@@ -195,10 +167,4 @@ impl Server {
     pub(crate) fn kill(self) -> Result<()> {
         self.child.kill().map(drop)
     }
-}
-
-/// A port that was free a moment ago.
-fn free_port() -> Result<u16> {
-    let listener = TcpListener::bind("127.0.0.1:0").context("no port is free")?;
-    Ok(listener.local_addr()?.port())
 }

@@ -43,7 +43,7 @@ impl StartLoad {
             Program::Pillion(pillion_binary(self.pillion.as_deref())?)
         };
         let folder = OwnFolder::data(&self.directory, "start")?;
-        let server = program.start(folder.path(), Durability::Synced, |command| command)?;
+        let server = program.start(folder.path(), Durability::Synced, &[])?;
         let figures = look(&server, self.idle)?;
         server.stop()?;
         Ok(figures)

@@ -117,7 +117,7 @@ impl Suite {
         // A first start syncs a few files, and would wait for the previous side's dirty pages.
         settle(0);
         let durability = plan.phase.durability();
-        let mut server = program.start_with(folder.path(), durability, plan.phase.settings(), |command| command)?;
+        let mut server = program.start(folder.path(), durability, plan.phase.settings())?;
         if self.measures_start(plan) {
             turn.record(START, start::look(&server, scale.idle_seconds)?)?;
         }
@@ -131,7 +131,7 @@ impl Suite {
     /// Creates many partitions, and times a start after a clean stop and another after SIGKILL.
     fn many_partitions(&self, program: &Program, count: u32) -> Result<Figures> {
         let folder = OwnFolder::data(&self.paths.directory, "many")?;
-        let start = || program.start(folder.path(), Synced, |command| command);
+        let start = || program.start(folder.path(), Synced, &[]);
         let server = start()?;
         let load = PartitionsLoad { target: server.target(), topic_prefix: "many-".to_owned(), count };
         let mut figures = load.run()?;

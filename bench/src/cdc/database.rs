@@ -1,10 +1,10 @@
 //! The Postgres under the suite: one of its own, and what is asked of it.
 
 use std::path::PathBuf;
-use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
+use pillion_test_kit::polling::poll;
 use pillion_test_postgres::Server;
 use tokio::runtime::Runtime;
 use tokio_postgres::{Client, SimpleQueryMessage};
@@ -129,15 +129,8 @@ impl Database {
     }
 
     /// Asks again and again until there is an answer.
-    pub(super) fn wait<T>(&self, what: &str, pause: Duration, mut ask: impl FnMut() -> Result<Option<T>>) -> Result<T> {
-        let begun = Instant::now();
-        loop {
-            if let Some(answer) = ask()? {
-                return Ok(answer);
-            }
-            ensure!(begun.elapsed() < WAIT_MAX, "timed out after {} s waiting for {what}", WAIT_MAX.as_secs());
-            thread::sleep(pause);
-        }
+    pub(super) fn wait<T>(&self, what: &str, pause: Duration, ask: impl FnMut() -> Result<Option<T>>) -> Result<T> {
+        poll(what, pause, WAIT_MAX, ask)
     }
 
     /// Kills the server and starts it again: the moment from which on it accepts connections.

@@ -4,7 +4,8 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, ensure};
+use anyhow::Result;
+use pillion_test_kit::polling::poll;
 
 use super::consumer::Consumer;
 use super::database::Database;
@@ -66,9 +67,5 @@ pub(super) fn look(database: &mut Database, ways: &Ways, side: Side) -> Result<F
 }
 
 fn wait_for_row(consumer: &mut Consumer) -> Result<()> {
-    let begun = Instant::now();
-    while consumer.poll(|_, _| Ok(()))? == 0 {
-        ensure!(begun.elapsed() < WAIT_MAX, "the row did not arrive");
-    }
-    Ok(())
+    poll("the row", Duration::ZERO, WAIT_MAX, || Ok((consumer.poll(|_, _| Ok(()))? > 0).then_some(())))
 }

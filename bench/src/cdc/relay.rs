@@ -1,10 +1,11 @@
 //! A broker and a connector in front of it, as each side has them.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use pillion_test_kit::{Pillion, tool};
 
 use super::Delivery;
 use super::backlog::TOPIC;
@@ -103,13 +104,13 @@ impl Relay {
 
     /// Starts the connector, or starts it again.
     pub(super) fn start_connector(&mut self) -> Result<()> {
-        self.connector = Some(Child::start("the connector", self.command(), &self.log("connector"))?);
+        self.connector = Some(Child::start("the connector", self.command()?, &self.log("connector"))?);
         Ok(())
     }
 
     /// Starts a second connector on the same slot, which waits for the first one's end.
     pub(super) fn start_standby(&mut self) -> Result<()> {
-        self.standby = Some(Child::start("the standby", self.command(), &self.log("standby"))?);
+        self.standby = Some(Child::start("the standby", self.command()?, &self.log("standby"))?);
         Ok(())
     }
 
@@ -120,36 +121,23 @@ impl Relay {
         Ok(())
     }
 
-    fn command(&self) -> Command {
+    fn command(&self) -> Result<Command> {
         let (folder, bootstrap) = (self.folder.path(), self.broker.address());
-        let mut command = match (self.side, &self.ways.debezium) {
-            (Side::Debezium, Some(program)) => {
-                let mut command = debezium(program, &self.url, bootstrap, &self.slot, folder);
-                command.args(self.ways.debezium_settings.iter().flat_map(|setting| ["--set", setting]));
-                command
-            }
-            _ => self.pillion(bootstrap),
+        let mut command = if let (Side::Debezium, Some(program)) = (self.side, &self.ways.debezium) {
+            let mut command = tool(program).into_std();
+            command.args(["run", "--pg", &self.url, "--bootstrap", bootstrap, "--slot", &self.slot]);
+            command.args(["--publication", PUBLICATION, "--offsets"]).arg(folder.join("offsets.dat"));
+            command.args(self.ways.debezium_settings.iter().flat_map(|setting| ["--set", setting]));
+            command
+        } else {
+            let settings = [format!("slot.name={}", self.slot), format!("delivery={}", self.ways.delivery.name())];
+            // The slots are copies, or created without `outbox init`.
+            let adopt = (self.ways.delivery == Delivery::ExactlyOnce).then_some("adopt.slot=true");
+            let pillion = Pillion::connector(&self.url, bootstrap).binary(&self.ways.pillion);
+            pillion.set(settings).set(adopt).command()?.into_std()
         };
-        for (variable, _) in std::env::vars_os() {
-            let name = variable.to_string_lossy();
-            if name.starts_with("PILLION_") || name.starts_with("OTEL_") {
-                command.env_remove(&variable);
-            }
-        }
         command.args(&self.arguments).current_dir(folder);
-        self.ways.telemetry.told_to(command)
-    }
-
-    fn pillion(&self, bootstrap: &str) -> Command {
-        let mut command = Command::new(&self.ways.pillion);
-        command.args(["cdc", "--postgres", &self.url, "--bootstrap", bootstrap]);
-        let settings = [("slot.name", self.slot.as_str()), ("delivery", self.ways.delivery.name())];
-        // The slots are copies, or made without `outbox init`.
-        let adopt = (self.ways.delivery == Delivery::ExactlyOnce).then_some(("adopt.slot", "true"));
-        for (key, value) in settings.into_iter().chain(adopt) {
-            command.arg("--set").arg(format!("{key}={value}"));
-        }
-        command
+        Ok(self.ways.telemetry.told_to(command))
     }
 
     /// Fails if broker or connector have ended.
@@ -191,11 +179,4 @@ impl Relay {
         self.broker.stop()?;
         database.drop_slot(&self.slot)
     }
-}
-
-fn debezium(program: &Path, url: &str, bootstrap: &str, slot: &str, folder: &Path) -> Command {
-    let mut command = Command::new(program);
-    command.args(["run", "--pg", url, "--bootstrap", bootstrap, "--slot", slot, "--publication", PUBLICATION]);
-    command.arg("--offsets").arg(folder.join("offsets.dat"));
-    command
 }

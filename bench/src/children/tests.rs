@@ -8,11 +8,7 @@ fn sleeper(folder: &Path) -> Child {
 }
 
 fn wait_until(what: &str, condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(20);
-    while !condition() {
-        assert!(Instant::now() < deadline, "{what}");
-        thread::sleep(Duration::from_millis(5));
-    }
+    poll(what, Duration::from_millis(5), Duration::from_secs(20), || Ok(condition().then_some(()))).unwrap();
 }
 
 #[test]

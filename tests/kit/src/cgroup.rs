@@ -104,3 +104,6 @@ impl Drop for Cgroup {
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -7,6 +7,7 @@ mod cgroup;
 pub mod http;
 mod kafka;
 mod pillion;
+pub mod polling;
 pub mod postgres;
 mod process;
 pub mod program;

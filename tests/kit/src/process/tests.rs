@@ -3,8 +3,8 @@ use super::*;
 #[test]
 fn a_process_name_with_blanks_and_parentheses_does_not_shift_the_ticks() {
     let stat = "42 (a) b (c)) S 1 42 42 0 -1 4194304 99 0 0 0 17 5 0 0 20 0 4 0 100 1000 50";
-    assert_eq!(cpu_ticks(stat), Some(22));
-    assert_eq!(cpu_ticks("42 (a"), None);
+    assert_eq!(cpu_ticks(stat, 2), Some(22));
+    assert_eq!(cpu_ticks("42 (a", 2), None);
 }
 
 #[test]
