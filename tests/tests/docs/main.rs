@@ -1,7 +1,7 @@
 //! The documentation's commands run as they stand there: each page's in order, on pillions and a Postgres of its own.
 //!
 //! What cannot run here is marked in the page, in a comment that its readers do not see, with the reason; a command that
-//! is neither run nor marked fails the test. `PAGE=docs/storage.md` runs one page.
+//! is neither run nor marked fails the test. Each page is a test, such as `pages::storage`.
 
 #![allow(clippy::unwrap_used)]
 
@@ -11,8 +11,6 @@ mod output;
 mod page;
 mod stage;
 
-use std::fmt::Write as _;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -41,89 +39,87 @@ fn pages() -> Vec<String> {
     pages
 }
 
-/// What was done with a page's commands.
-#[derive(Default)]
-struct Count {
-    run: usize,
-    not_run: Vec<String>,
+/// Declares a test for each page.
+macro_rules! page_tests {
+    ($($page:ident)*) => {
+        const TESTED_PAGES: &[&str] = &[$(stringify!($page)),*];
+
+        mod pages {
+            $(
+                #[tokio::test(flavor = "multi_thread")]
+                async fn $page() -> anyhow::Result<()> {
+                    super::run_page(&super::path_of(stringify!($page))).await
+                }
+            )*
+        }
+    };
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn every_command_of_the_documentation_runs_or_says_why_not() -> Result<()> {
-    let only = std::env::var("PAGE").ok();
-    let (mut complaints, mut total) = (Vec::new(), Count::default());
-    for page in pages().into_iter().filter(|page| only.as_ref().is_none_or(|only| only == page)) {
-        let begun = std::time::Instant::now();
-        let text = std::fs::read_to_string(root().join(&page))?;
-        let parts = match page::parts(&text) {
-            Ok(parts) => parts,
-            Err(found) => {
-                complaints.extend(found.iter().map(|complaint| format!("{page}, {complaint}")));
-                continue;
-            }
-        };
-        let (count, complaint) = run_page(&parts).await;
-        complaints.extend(complaint.map(|complaint| format!("{page}, {complaint:#}")));
-        // Past the test's capture: how much of the documentation is held is worth a line each time.
-        let taken = begun.elapsed().as_secs_f64();
-        writeln!(std::io::stderr(), "{page}: {} run, {} not, {taken:.1} s", count.run, count.not_run.len())?;
-        total.run += count.run;
-        total.not_run.extend(count.not_run);
-    }
-    total.not_run.sort();
-    let summary = total.not_run.chunk_by(|a, b| a == b).fold(String::new(), |mut text, same| {
-        let _ = write!(text, "\n  {} not run: {}", same.len(), same[0]);
-        text
+page_tests! {
+    readme clients commands comparison configuration connector debezium deployment failover getting_started kafka limits
+    monitoring operations outbox performance postgres queues replica_sets saga security storage tables testing tracing
+    troubleshooting
+}
+
+fn path_of(test: &str) -> String {
+    if test == "readme" { "README.md".to_owned() } else { format!("docs/{}.md", test.replace('_', "-")) }
+}
+
+/// The parts of a page that are not marked as `not run`.
+fn parts_to_run(page: &str) -> Result<Vec<Part>> {
+    let mut parts = match page::parts(&std::fs::read_to_string(root().join(page))?) {
+        Ok(parts) => parts,
+        Err(complaints) => bail!("{page}: {}", complaints.join("\n")),
+    };
+    parts.retain(|part| {
+        !matches!(&part.content, Content::Script(_, Way::NotRun(_)) | Content::Session(_, Way::NotRun(_)))
     });
-    writeln!(std::io::stderr(), "{} commands and blocks of the documentation run{summary}", total.run)?;
-    ensure!(complaints.is_empty(), "{}", complaints.join("\n\n"));
-    ensure!(only.is_some() || total.run > 80, "only {} were run: does the test still find them?", total.run);
+    Ok(parts)
+}
+
+#[test]
+fn every_page_has_a_test_and_its_commands_are_found() -> Result<()> {
+    let mut tested: Vec<String> = TESTED_PAGES.iter().map(|test| path_of(test)).collect();
+    tested.sort();
+    assert_eq!(tested, pages(), "update the list in `page_tests!`");
+    let mut commands = 0;
+    for page in pages() {
+        for part in parts_to_run(&page)? {
+            commands += match part.content {
+                Content::Hidden(_) | Content::Serve(..) | Content::Stop => 0,
+                Content::Script(..) => 1,
+                Content::Session(session, _) => session.len(),
+                Content::Table(table) => table.len(),
+            };
+        }
+    }
+    ensure!(commands > 80, "only {commands} commands are run: does the test still find them?");
     Ok(())
 }
 
-async fn run_page(parts: &[Part]) -> (Count, Option<anyhow::Error>) {
-    let mut count = Count::default();
-    let done = async {
-        let is_run = |part: &&Part| {
-            !matches!(&part.content, Content::Script(_, Way::NotRun(_)) | Content::Session(_, Way::NotRun(_)))
-        };
-        let run: Vec<&Part> = parts.iter().filter(is_run).collect();
-        let mut stage = if run.is_empty() { None } else { Some(Stage::open(&format!("{run:?}")).await?) };
-        for part in parts {
-            match (&part.content, &mut stage) {
-                (Content::Script(_, Way::NotRun(why)) | Content::Session(_, Way::NotRun(why)), _) => {
-                    count.not_run.push(why.clone())
-                }
-                (content, Some(stage)) => {
-                    count.run += run_part(content, stage).await.with_context(|| format!("line {}", part.line))?;
-                }
-                (_, None) => bail!("line {}: is to be run, and there is no stage", part.line),
-            }
-        }
-        match stage {
-            Some(stage) => stage.close().await,
-            None => Ok(()),
-        }
-    };
-    let complaint = done.await.err();
-    (count, complaint)
+async fn run_page(page: &str) -> Result<()> {
+    let parts = parts_to_run(page)?;
+    let mut stage = Stage::open(&format!("{parts:?}")).await?;
+    for part in &parts {
+        run_part(&part.content, &mut stage).await.with_context(|| format!("{page}, line {}", part.line))?;
+    }
+    stage.close().await
 }
 
-/// Runs it, and tells how many commands or blocks of the page's it was.
-async fn run_part(content: &Content, stage: &mut Stage) -> Result<usize> {
+async fn run_part(content: &Content, stage: &mut Stage) -> Result<()> {
     match content {
-        Content::Hidden(script) => expect(stage, script, None, 0).await.map(|_| 0),
-        Content::Serve(host, script) => stage.start(script, host, "/readyz?part=broker").await.map(|()| 0),
-        Content::Stop => stage.stop().await.map(|()| 0),
-        Content::Script(script, Way::GoesOn) => stage.start(script, "", "/readyz").await.map(|()| 1),
+        Content::Hidden(script) => expect(stage, script, None, 0).await.map(drop),
+        Content::Serve(host, script) => stage.start(script, host, "/readyz?part=broker").await,
+        Content::Stop => stage.stop().await,
+        Content::Script(script, Way::GoesOn) => stage.start(script, "", "/readyz").await,
         Content::Script(script, Way::Until(text)) => {
             for command in script.lines() {
                 stage.run_until(command, text).await.with_context(|| command.to_owned())?;
             }
-            Ok(script.lines().count())
+            Ok(())
         }
-        Content::Script(script, Way::By(program)) => expect(stage, script, Some(program), 0).await.map(|_| 1),
-        Content::Script(script, Way::ToTheEnd(code)) => expect(stage, script, None, *code).await.map(|_| 1),
+        Content::Script(script, Way::By(program)) => expect(stage, script, Some(program), 0).await.map(drop),
+        Content::Script(script, Way::ToTheEnd(code)) => expect(stage, script, None, *code).await.map(drop),
         Content::Session(session, way) => {
             let Way::ToTheEnd(last) = way else { bail!("a `console` runs to its end, or not at all") };
             for (index, (command, shown)) in session.iter().enumerate() {
@@ -135,7 +131,7 @@ async fn run_part(content: &Content, stage: &mut Stage) -> Result<usize> {
                     "{command}\nprints, other than the page shows,\n{printed}"
                 );
             }
-            Ok(session.len())
+            Ok(())
         }
         Content::Table(commands) => {
             for command in commands {
@@ -150,9 +146,9 @@ async fn run_part(content: &Content, stage: &mut Stage) -> Result<usize> {
                 };
                 expect(stage, &text, None, 0).await?;
             }
-            Ok(commands.len())
+            Ok(())
         }
-        Content::Script(_, Way::NotRun(_)) => Ok(0),
+        Content::Script(_, Way::NotRun(_)) => Ok(()),
     }
 }
 
