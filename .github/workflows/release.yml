@@ -1,4 +1,4 @@
-# A tag v1.2.3 becomes a release: static binaries and Debian packages for two machines, and an image for both.
+# A tag v1.2.3 becomes a release: static binaries and Debian packages for two machines, the demo's shop, and images for both.
 #
 # Each is built on a machine of its own kind; musl's C compiler builds what is C (ring, zstd), so that nothing is linked
 # from the system.
@@ -28,6 +28,8 @@ jobs:
           rustup toolchain install 1.95 --profile minimal --target "$TARGET"
           rustup default 1.95
       - run: cargo build --release --locked --package pillion --target "$TARGET"
+      # The shop links librdkafka, so it is built for the system's C library.
+      - run: cargo build --release --locked --package pillion-saga --bin shop
       - name: The binary needs no library and answers
         run: |
           file "target/$TARGET/release/pillion" | grep -E 'static(ally|-pie) linked'
@@ -44,7 +46,7 @@ jobs:
         run: |
           name="pillion-${GITHUB_REF_NAME#v}-${{ matrix.machine }}-linux"
           mkdir -p "dist/$name"
-          cp "target/$TARGET/release/pillion" LICENSE README.md CHANGELOG.md "dist/$name"
+          cp "target/$TARGET/release/pillion" target/release/shop LICENSE README.md CHANGELOG.md "dist/$name"
           cp -r target/package-files "dist/$name/share"
           tar -C dist -czf "dist/$name.tar.gz" "$name"
           rm -r "dist/${name:?}"
@@ -59,6 +61,11 @@ jobs:
           path: dist/
 
   image:
+    strategy:
+      matrix:
+        include:
+          - { target: pillion, suffix: "" }
+          - { target: saga, suffix: -saga }
     runs-on: ubuntu-24.04
     permissions:
       contents: read
@@ -75,12 +82,12 @@ jobs:
       - uses: docker/build-push-action@v6
         with:
           context: .
-          target: pillion
+          target: ${{ matrix.target }}
           platforms: linux/amd64,linux/arm64
           push: true
           tags: |
-            ghcr.io/${{ github.repository }}:${{ github.ref_name }}
-            ghcr.io/${{ github.repository }}:latest
+            ghcr.io/${{ github.repository }}${{ matrix.suffix }}:${{ github.ref_name }}
+            ghcr.io/${{ github.repository }}${{ matrix.suffix }}:latest
 
   release:
     needs: [binaries, image]
