@@ -8,21 +8,27 @@ with = tests/peers/with.sh $(1) --
 with-if-asked = $(if $(filter-out 0 no false,$(PEERS)),$(call with,$(1)))
 
 .DEFAULT_GOAL := help
-.PHONY: help demo build test test-needs test-portable lint lint-text soak format bench bench-compare bench-cdc bench-capture bench-tracing backlog build-bench kubernetes kubernetes-updates simulate simulate-replicas replica-faults fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances schema-registry mirror bench-features bench-replicas
+.PHONY: help demo build test test-quick api test-needs test-portable lint lint-text soak format bench bench-compare bench-cdc bench-capture bench-tracing backlog build-bench kubernetes kubernetes-updates simulate simulate-replicas replica-faults fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances schema-registry mirror bench-features bench-replicas
 
 help: ## List the targets
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:[^#]*## /\t/' | expand -t 18
+	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:[^#]*## /\t/' | expand -t 22
 
-demo: ## Build and run the demo; ONCE=1 exits when it is done; FAULT=payment-declined|out-of-stock|db-paused|slow-payment|duplicate-events|poison
+demo: ## Build and run the demo; ONCE=1 exits when it is done; PILLION=program, with `shop` beside it, skips the build; FAULT=payment-declined|out-of-stock|db-paused|slow-payment|duplicate-events|poison
 	@# librdkafka would be optimised whatever the profile says.
-	CFLAGS="-O0 -g0" $(CARGO) build --profile demo --package pillion --package pillion-saga
-	@$(BUILD)/demo/pillion demo $(if $(filter-out 0 no false,$(ONCE)),--once) $(if $(FAULT),--fault=$(FAULT)) $(DEMO_FLAGS)
+	$(if $(PILLION),,CFLAGS="-O0 -g0" $(CARGO) build --profile demo --package pillion --package pillion-saga)
+	@$(or $(PILLION),$(BUILD)/demo/pillion) demo $(if $(filter-out 0 no false,$(ONCE)),--once) $(if $(FAULT),--fault=$(FAULT)) $(DEMO_FLAGS)
 
 build: ## Build the binary: target/release/pillion
 	$(CARGO) build --release --package pillion
 
 test: test-needs lint-text ## Install missing test dependencies, then run the linters and all tests
 	@CARGO="$(CARGO)" .ci/test
+
+test-quick: ## Run the tests that need no PostgreSQL, Java or root; ONLY=part of a name
+	@CARGO="$(CARGO)" .ci/test quick $(ONLY)
+
+api: ## Add new public Rust items to tests/api/public-api.txt; refuses changes that break callers
+	@CARGO="$(CARGO)" .ci/test api
 
 test-needs: ## Install the test dependencies (as root on Debian; elsewhere list the missing ones) and fetch PostgreSQL 18
 	@bash .ci/test-needs
@@ -117,7 +123,7 @@ soak: ## Run the broker in 64 MiB of memory on a 256 MiB volume, under mixed loa
 	PILLION="$(abspath $(or $(PILLION),$(BUILD)/release/pillion))" SEED="$(SEED)" ROUNDS="$(or $(ROUNDS),30)" \
 		$(CARGO) test --workspace --test soak -- --ignored --nocapture
 
-fuzz: ## Fuzz the parsers of external input, one minute each; FUZZ_SECONDS=60
+fuzz: ## Fuzz the parsers of external input, one minute each; needs g++; FUZZ_SECONDS=60, FUZZ_TARGETS=names
 	@CARGO="$(CARGO)" FUZZ_SECONDS="$(FUZZ_SECONDS)" FUZZ_TARGETS="$(FUZZ_TARGETS)" bash fuzz/run.sh
 
 trace-tests: ## Send the demo's traces through an OpenTelemetry Collector to Jaeger, both built with Go
@@ -130,7 +136,7 @@ outbox-examples: ## Run every example of docs/outbox.md, including those that fe
 	$(CARGO) test --package pillion-tests --test end_to_end -- --include-ignored \
 		outbox_examples::$(if $(ONLY),an_outbox_in_$(ONLY))
 
-test-upgrade: ## Start this build on the data directories and replica sets of earlier releases
+test-upgrade: ## Start this build on the data directories and replica sets of earlier releases; needs pg_resetwal
 	$(CARGO) build --package pillion
 	$(CARGO) test --package pillion-tests --test recovery -- releases
 
@@ -144,7 +150,7 @@ chaos-cdc: ## Randomly kill, stop, pause and disconnect the connector, broker an
 	$(CARGO) build --package pillion --package pillion-tests --bins
 	@MINUTES="$(MINUTES)" SEED="$(SEED)" $(call with-if-asked,kafka) $(BUILD)/debug/chaos-cdc
 
-test-postgres: ## Fetch other PostgreSQL versions and run the connector's tests and crash tests on them; VERSIONS="14 17 18", ONLY=part of a name
+test-postgres: ## Fetch other PostgreSQL versions and run the connector's tests and crash tests on them; needs Maven; VERSIONS="14 17 18", ONLY=part of a name
 	$(CARGO) build --package pillion --package pillion-tests --bins
 	@CARGO="$(CARGO)" ONLY="$(ONLY)" bash tests/postgres/versions/run.sh $(or $(VERSIONS),13 14 17 18)
 
@@ -152,7 +158,7 @@ test-setups: test-needs ## Run seeded writes, DDL, restarts and failovers on man
 	$(CARGO) build --package pillion --package pillion-tests --bins
 	SEEDS="$(or $(SEEDS),0..300)" JOBS="$(JOBS)" VERBOSE="$(VERBOSE)" $(CARGO) test --package pillion-tests --test setups -- --nocapture
 
-cdc-on-kafka: ## Run the connector's crash tests with Apache Kafka as the broker; ONLY=name
+cdc-on-kafka: ## Run the connector's crash tests with Apache Kafka as the broker, except a full disk; ONLY=name
 	$(CARGO) build --package pillion --package pillion-tests --bins
 	ONLY=kafka $(call with,kafka) $(CARGO) test --package pillion-tests --test crashes $(ONLY) -- --test-threads 2
 	$(if $(ONLY),,ONLY=kafka $(call with,kafka) $(CARGO) test --package pillion-tests --test end_to_end -- looking_after several_connectors)
@@ -208,7 +214,7 @@ mirror: ## Move an outbox from Apache Kafka to pillion and back with MirrorMaker
 	@test -n "$(PILLION)" || $(CARGO) build --package pillion
 	python3 tests/migration/mirror.py $(or $(PILLION),$(BUILD)/debug/pillion)
 
-browser-tests: ## Test the web console and the demo's traces in headless Chromium; ONLY=name of a check, PICTURES=directory
+browser-tests: ## Test the web console and the demo's traces in headless Chromium; needs chromium, python3-websockets and psql; ONLY=name of a check, PICTURES=directory
 	$(CARGO) build --package pillion --package pillion-saga --bins
 	$(BROWSER_PYTHON) tests/browser/run.py $(BUILD)/debug/pillion $(if $(PICTURES),--pictures $(PICTURES)) $(if $(ONLY),--only $(ONLY))
 	$(if $(ONLY),,$(BROWSER_PYTHON) -B tests/browser/shop.py $(BUILD)/debug/pillion $(if $(PICTURES),--pictures $(PICTURES)))

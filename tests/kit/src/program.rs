@@ -45,7 +45,7 @@ pub fn path(name: &str) -> Result<PathBuf> {
     let program = folder.join(name);
     ensure!(program.is_file(), "{} is not built: {BUILD_ADVICE}", program.display());
     // Under nextest every test is a process, which would check again. The test script has just built everything.
-    if ["NEXTEST_RUN_ID", "PILLION_TEST_BUILT"].iter().all(|name| std::env::var_os(name).is_some()) {
+    if ["NEXTEST_RUN_ID", "TEST_PROGRAMS_BUILT"].iter().all(|name| std::env::var_os(name).is_some()) {
         return Ok(program);
     }
     // Checked once, so that editing a file does not fail a run that has begun.

@@ -37,7 +37,8 @@ fn complaints(page: &str, text: &str) -> Vec<String> {
 #[test]
 fn links_between_pages_lead_somewhere() {
     let mut found = Vec::new();
-    for page in pages().iter().map(String::as_str).chain(["CONTRIBUTING.md", "ARCHITECTURE.md", "CHANGELOG.md"]) {
+    let others = ["CONTRIBUTING.md", "ARCHITECTURE.md", "CHANGELOG.md", "bench/README.md", "tests/README.md"];
+    for page in pages().iter().map(String::as_str).chain(others) {
         found.extend(complaints(page, &std::fs::read_to_string(root().join(page)).unwrap()));
     }
     assert!(found.is_empty(), "{}", found.join("\n"));

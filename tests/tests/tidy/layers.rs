@@ -54,7 +54,7 @@ const LAYERS: [Layer; 15] = [
     },
     Layer {
         folder: "bench",
-        may: &["pillion-wire", "pillion-test-postgres"],
+        may: &["pillion-wire", "pillion-test-postgres", "pillion-test-kit"],
         never: &["pillion-cdc", "pillion-client"],
     },
     Layer {
