@@ -23,6 +23,8 @@ mod coordinator;
 mod counting;
 mod error;
 mod group;
+#[doc(hidden)]
+pub mod internal;
 mod metadata;
 mod offsets;
 mod options;

@@ -23,6 +23,8 @@ mod guard;
 mod health;
 mod history;
 mod hosts;
+#[doc(hidden)]
+pub mod internal;
 mod login;
 mod memory;
 mod metrics;

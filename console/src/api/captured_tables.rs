@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use super::error::ApiError;
 use super::rows::{Rows, respond};
 use super::{Api, Page, connectors};
+use crate::internal::{CapturedTable, TableSnapshot};
 use crate::memory::Reservation;
 
 /// The connector whose tables are listed; all connectors by default.
@@ -49,16 +50,16 @@ pub(super) async fn list(
 }
 
 fn row(connector: &str, table: &TableStatus) -> Value {
-    let changes = TableOperation::ALL.iter().map(|operation| (operation.name(), table.count(*operation)));
-    json!({
-        "connector": connector,
-        "table": table.table.to_string(),
-        "topic": table.topic,
-        "changes": changes.collect::<Value>(),
-        "snapshot": {
-            "state": table.snapshot.state.name(),
-            "rowsRead": table.snapshot.rows_read,
-            "rowsEstimated": table.snapshot.rows_estimated,
+    let changes = TableOperation::ALL.iter().map(|operation| (operation.name().to_owned(), table.count(*operation)));
+    json!(CapturedTable {
+        connector: connector.to_owned(),
+        table: table.table.to_string(),
+        topic: table.topic.to_string(),
+        changes: changes.collect(),
+        snapshot: TableSnapshot {
+            state: table.snapshot.state.name().to_owned(),
+            rows_read: table.snapshot.rows_read,
+            rows_estimated: table.snapshot.rows_estimated,
         },
     })
 }

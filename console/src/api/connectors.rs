@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 use super::error::{ApiError, with_causes};
 use super::{Api, Command};
 use crate::history::now_ms;
+use crate::internal::Pause;
 use crate::metrics::state_name;
 use crate::watched::WatchedConnector;
 
@@ -97,9 +98,9 @@ pub(super) fn summary(connector: &WatchedConnector) -> Value {
         "lastEventId": seen.last_event_id.as_deref().map(String::from_utf8_lossy),
         "lastError": seen.last_error.as_deref().map(redact::text),
         "suspendedSinceMs": connector.status.suspended_since_ms(),
-        "paused": connector.status.pause().map(|pause| json!({
-            "reason": redact::text(&pause.reason), "sinceMs": pause.since_ms, "attempts": pause.attempts,
-        })),
+        "paused": connector.status.pause().map(|pause| Pause {
+            reason: redact::text(&pause.reason), since_ms: pause.since_ms, attempts: pause.attempts,
+        }),
     })
 }
 

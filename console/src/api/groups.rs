@@ -1,6 +1,5 @@
 //! Consumer groups and share groups: a list, and one of them with its members and its lag.
 
-use std::collections::HashMap;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
@@ -8,7 +7,8 @@ use axum::Extension;
 use axum::extract::{Query, State};
 use axum::response::Response;
 use pillion_broker::BrokerObserver;
-use pillion_client::{CommittedOffset, GroupMember, Offset, ShareOffset, TopicPartition};
+use pillion_client::internal::lag::{PartitionLag, add_log_ranges, check_caught_up, stored_offsets};
+use pillion_client::{GroupMember, TopicPartition};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -93,15 +93,11 @@ pub(super) async fn describe(
     let (member_count, bytes_max) = (group.members.len(), memory.bytes() / 10);
     let members = std::mem::take(&mut group.members).into_iter().take(SHOWN_MAX).map(|member| member_json(&member));
     let members = Rows::new(bytes_max).filled(members);
-    let topics = if group.is_share_group() {
-        share_topics(&api, &admin.share_group_offsets(&asked.name).await?, bytes_max).await
-    } else {
-        let committed = admin.group_offsets(&asked.name).await?;
-        if group.state == "Dead" && committed.is_empty() {
-            return Err(ApiError::missing("the consumer group does not exist"));
-        }
-        topics(&api, &memory, committed, bytes_max).await
-    };
+    let stored = stored_offsets(&admin, &asked.name, group.is_share_group()).await?;
+    if group.state == "Dead" && !group.is_share_group() && stored.is_empty() {
+        return Err(ApiError::missing("the consumer group does not exist"));
+    }
+    let topics = topics(&api, &memory, stored, group.is_share_group(), bytes_max).await;
     let summary = json!({
         "name": group.group_id,
         "state": group.state,
@@ -130,31 +126,6 @@ fn member_json(member: &GroupMember) -> Value {
         "target": state.map(|state| names(&state.target)),
         "speaksClassic": state.and_then(|state| state.speaks_classic),
     })
-}
-
-/// A share group's start offsets and lag by topic.
-async fn share_topics(api: &Api, offsets: &[ShareOffset], bytes_max: usize) -> Rows {
-    let mut topics = Rows::new(bytes_max);
-    for offsets in offsets.chunk_by(|one, other| one.topic == other.topic).take(SHOWN_MAX) {
-        let ends = list_offsets(api, &offsets[0].topic, Offset::Latest).await;
-        let partitions = offsets.iter().map(|one| {
-            let (start, end) = (one.start_offset, ends.get(&one.partition));
-            let lag = one.lag.or_else(|| Some(end?.saturating_sub(start?).max(0)));
-            json!({ "partition": one.partition, "committed": null, "startOffset": start, "end": end, "lag": lag })
-        });
-        let partitions = Rows::new(bytes_max).filled(partitions);
-        if topics.push_nested(&json!({ "name": offsets[0].topic }), "partitions", partitions).is_break() {
-            break;
-        }
-    }
-    topics
-}
-
-/// A topic's offsets by partition; none if they cannot be listed.
-async fn list_offsets(api: &Api, topic: &str, offset: Offset) -> HashMap<i32, i64> {
-    let Ok(client) = api.cluster.for_topic(topic).await else { return HashMap::new() };
-    let listed = client.admin().list_offsets_seen(topic, offset).await.unwrap_or_default();
-    listed.iter().filter_map(|one| Some((one.partition, one.offset?))).collect()
 }
 
 /// Handles `/api/topic/groups`: the groups that have committed offsets in a topic.
@@ -187,19 +158,15 @@ async fn of_remote_topic(api: &Api, memory: &Reservation, topic: &str, mut rows:
     groups.shrink_to_fit();
     let deadline = Instant::now() + PROBE_TIME_MAX;
     for group in groups.iter().take_while(|_| Instant::now() < deadline) {
-        let lags: Vec<Option<i64>> = if group.kind == "share" {
-            let Ok(offsets) = admin.share_group_offsets(&group.group_id).await else { continue };
-            offsets.iter().filter(|one| one.topic == topic).map(|one| one.lag).collect()
-        } else {
-            let Ok(mut committed) = admin.group_offsets(&group.group_id).await else { continue };
-            committed.retain(|one| one.topic == topic);
-            positions(api, memory, &committed, deadline).await.into_iter().map(|(_, lag)| lag).collect()
-        };
+        let is_share_group = group.kind == "share";
+        let Ok(mut stored) = stored_offsets(&admin, &group.group_id, is_share_group).await else { continue };
         unchecked -= 1;
-        if lags.is_empty() {
+        stored.retain(|one| one.topic == topic);
+        if stored.is_empty() {
             continue;
         }
-        let lag: Option<i64> = lags.into_iter().sum();
+        measure(api, memory, &mut stored, is_share_group, deadline).await;
+        let lag: Option<i64> = stored.iter().map(PartitionLag::lag).sum();
         if rows.push(&json!({ "name": group.group_id, "state": group.state, "members": null, "lag": lag })).is_break() {
             break;
         }
@@ -207,50 +174,42 @@ async fn of_remote_topic(api: &Api, memory: &Reservation, topic: &str, mut rows:
     Ok(respond(json!({ "unchecked": unchecked }), [("groups", rows)]))
 }
 
-/// The group's committed offsets by topic. End offsets and lag are null for topics that no longer exist.
-async fn topics(api: &Api, memory: &Reservation, mut committed: Vec<CommittedOffset>, bytes_max: usize) -> Rows {
-    committed.sort_unstable_by(|one, other| (&one.topic, one.partition).cmp(&(&other.topic, other.partition)));
+/// The group's offsets by topic. End offsets and lag are null for topics that no longer exist.
+async fn topics(
+    api: &Api,
+    memory: &Reservation,
+    mut stored: Vec<PartitionLag>,
+    is_share_group: bool,
+    bytes_max: usize,
+) -> Rows {
     let mut topics = Rows::new(bytes_max);
-    let by_topic: Vec<_> = committed.chunk_by(|one, other| one.topic == other.topic).take(SHOWN_MAX).collect();
+    let by_topic: Vec<_> = stored.chunk_by_mut(|one, other| one.topic == other.topic).take(SHOWN_MAX).collect();
     let deadline = Instant::now() + PROBE_TIME_MAX;
-    for offsets in by_topic {
-        let positions = positions(api, memory, offsets, deadline).await;
-        let partitions = offsets.iter().zip(positions).map(|(committed, (end, lag))| {
-            json!({ "partition": committed.partition, "committed": committed.offset, "end": end, "lag": lag })
-        });
-        let partitions = Rows::new(bytes_max).filled(partitions);
-        if topics.push_nested(&json!({ "name": offsets[0].topic }), "partitions", partitions).is_break() {
+    for of_topic in by_topic {
+        measure(api, memory, of_topic, is_share_group, deadline).await;
+        let partitions = Rows::new(bytes_max).filled(of_topic.iter().map(|one| {
+            let mut row = json!({ "partition": one.partition, "committed": null, "end": one.end, "lag": one.lag() });
+            row[if is_share_group { "startOffset" } else { "committed" }] = one.committed.into();
+            row
+        }));
+        if topics.push_nested(&json!({ "name": of_topic[0].topic }), "partitions", partitions).is_break() {
             break;
         }
     }
     topics
 }
 
-/// The end offset and the lag for each of a topic's committed offsets. The lag is a difference of offsets, or 0 if only
-/// transaction markers and aborted records remain. That is not checked after `deadline`.
-async fn positions(
+/// Adds what can be found out about the lag in one topic's partitions. No records are read after `deadline`.
+async fn measure(
     api: &Api,
     memory: &Reservation,
-    offsets: &[CommittedOffset],
+    partitions: &mut [PartitionLag],
+    is_share_group: bool,
     deadline: Instant,
-) -> Vec<(Option<i64>, Option<i64>)> {
-    let Some(topic) = offsets.first().map(|first| first.topic.as_str()) else { return Vec::new() };
-    let Ok(client) = api.cluster.for_topic(topic).await else { return vec![(None, None); offsets.len()] };
-    let starts = list_offsets(api, topic, Offset::Earliest).await;
-    let ends = list_offsets(api, topic, Offset::Latest).await;
-    let unread: Vec<_> = offsets
-        .iter()
-        .filter_map(|one| {
-            Some((one.partition, one.offset.max(*starts.get(&one.partition)?)..*ends.get(&one.partition)?))
-        })
-        .collect();
-    let counter = client.record_counter((memory.bytes() / 16).min(1 << 20));
-    let probed = tokio::time::timeout_at(deadline, counter.caught_up(topic, &unread)).await;
-    let caught_up = probed.ok().and_then(Result::ok).unwrap_or_default();
-    let position = |committed: &CommittedOffset| {
-        let end = ends.get(&committed.partition).copied();
-        let is_caught_up = caught_up.binary_search(&committed.partition).is_ok();
-        (end, end.map(|end| if is_caught_up { 0 } else { end.saturating_sub(committed.offset).max(0) }))
-    };
-    offsets.iter().map(position).collect()
+) {
+    let Ok(client) = api.cluster.for_topic(&partitions[0].topic).await else { return };
+    if add_log_ranges(&client.admin(), partitions).await.is_ok() && !is_share_group {
+        let counter = client.record_counter((memory.bytes() / 16).min(1 << 20));
+        let _ = tokio::time::timeout_at(deadline, check_caught_up(&counter, partitions)).await;
+    }
 }

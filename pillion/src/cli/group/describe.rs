@@ -4,10 +4,11 @@ use std::io::Write;
 
 use anyhow::Result;
 use clap::Args;
+use pillion_client::internal::lag::PartitionLag;
 use pillion_client::{GroupEpochs, GroupMember, TopicPartition};
 use serde_json::{Value, json};
 
-use super::lag::{GroupLag, PartitionLag, lag_counter, lag_of};
+use super::lag::{GroupLag, lag_counter, lag_of};
 use crate::cli::cluster::ClusterFlags;
 use crate::cli::text::{Table, counted, escaped, or_dash, write_json};
 
@@ -85,7 +86,7 @@ fn write_group(out: &mut impl Write, lag: &GroupLag) -> Result<()> {
             table.push([
                 one.topic.clone(),
                 one.partition.to_string(),
-                or_dash(one.committed.as_ref().map(|committed| committed.offset)),
+                or_dash(one.committed),
                 or_dash(one.end),
                 or_dash(one.lag()),
                 or_dash(member.map(name)),
@@ -110,7 +111,7 @@ fn write_share_group(out: &mut impl Write, lag: &GroupLag) -> Result<()> {
             table.push([
                 one.topic.clone(),
                 one.partition.to_string(),
-                or_dash(one.committed.as_ref().map(|start| start.offset)),
+                or_dash(one.committed),
                 or_dash(one.end),
                 or_dash(one.lag()),
                 lag.members_of(one).count().to_string(),
@@ -199,13 +200,13 @@ fn document(lag: &GroupLag) -> Value {
         })
     };
     let partition = |one: &PartitionLag| {
-        let offset = one.committed.as_ref().map(|committed| committed.offset);
+        let offset = one.committed;
         json!({
             "topic": one.topic,
             "partition": one.partition,
             "committedOffset": offset.filter(|_| !group.is_share_group()),
             "startOffset": offset.filter(|_| group.is_share_group()),
-            "committedMetadata": one.committed.as_ref().and_then(|committed| committed.metadata.as_deref()),
+            "committedMetadata": one.metadata,
             "logStartOffset": one.start,
             "endOffset": one.end,
             "lag": one.lag(),

@@ -3,10 +3,8 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, bail};
-use pillion_client::{
-    Admin, AdminError, Client, CommittedOffset, ErrorCode, GroupDescription, GroupMember, Offset, RecordCounter,
-    ShareOffset,
-};
+use pillion_client::internal::lag::{PartitionLag, add_log_ranges, check_caught_up, stored_offsets};
+use pillion_client::{Admin, Client, ErrorCode, GroupDescription, GroupMember, RecordCounter};
 
 /// The most groups whose lag one command queries. Each takes several requests.
 pub(crate) const GROUPS_MAX: usize = 200;
@@ -21,36 +19,8 @@ pub(crate) struct GroupLag {
     pub(crate) are_members_hidden: bool,
     /// In the order of topics and partitions: all that is committed or assigned.
     pub(crate) partitions: Vec<PartitionLag>,
-}
-
-/// One partition that a group has committed or that a member reads.
-pub(crate) struct PartitionLag {
-    /// The topic's name.
-    pub(crate) topic: String,
-    /// The partition's number.
-    pub(crate) partition: i32,
-    /// The committed offset, or a share group's start offset.
-    pub(crate) committed: Option<CommittedOffset>,
-    /// The log start offset; `None` when the topic is gone.
-    pub(crate) start: Option<i64>,
-    /// The high watermark; `None` when the topic is gone.
-    pub(crate) end: Option<i64>,
-    /// The indexes of the members that read it. Only a share group has several.
-    members: Vec<usize>,
-    /// The lag where it is not a difference of offsets: a share group's, or 0 if only transaction markers and aborted
-    /// records follow the committed offset.
-    known_lag: Option<i64>,
-}
-
-impl PartitionLag {
-    /// 0 if no record is left to read, and otherwise the offsets up to the end; `None` when nothing is committed or the
-    /// topic is gone.
-    pub(crate) fn lag(&self) -> Option<i64> {
-        if self.known_lag.is_some() {
-            return self.known_lag;
-        }
-        Some((self.end? - self.committed.as_ref()?.offset).max(0))
-    }
+    /// The indexes of each partition's members. Only a share group has several.
+    readers: BTreeMap<(String, i32), Vec<usize>>,
 }
 
 impl GroupLag {
@@ -66,7 +36,11 @@ impl GroupLag {
 
     /// All members that read the partition.
     pub(crate) fn members_of(&self, partition: &PartitionLag) -> impl Iterator<Item = &GroupMember> {
-        partition.members.iter().map(|index| &self.group.members[*index])
+        self.readers
+            .get(&(partition.topic.clone(), partition.partition))
+            .into_iter()
+            .flatten()
+            .map(|index| &self.group.members[*index])
     }
 }
 
@@ -85,14 +59,7 @@ pub(crate) async fn lag_of(admin: &Admin, counter: &RecordCounter, group_id: &st
         return Ok(lag);
     }
     for partitions in lag.partitions.chunk_by_mut(|one, next| one.topic == next.topic) {
-        let unread =
-            |one: &PartitionLag| Some((one.partition, one.committed.as_ref()?.offset.max(one.start?)..one.end?));
-        let ranges: Vec<_> = partitions.iter().filter_map(unread).collect();
-        // Without permission to read the topic, the lag stays a difference of offsets.
-        let caught_up = counter.caught_up(&partitions[0].topic, &ranges).await.unwrap_or_default();
-        for one in partitions.iter_mut().filter(|one| caught_up.binary_search(&one.partition).is_ok()) {
-            one.known_lag = Some(0);
-        }
+        check_caught_up(counter, partitions).await;
     }
     Ok(lag)
 }
@@ -103,49 +70,30 @@ pub(crate) async fn lag_of(admin: &Admin, counter: &RecordCounter, group_id: &st
 /// When there is no such group, or the cluster does not respond.
 pub(super) async fn offsets_of(admin: &Admin, group_id: &str) -> Result<GroupLag> {
     let (group, are_members_hidden) = described(admin, group_id).await?;
-    let (committed, shared) = match group.is_share_group() {
-        true => (Vec::new(), admin.share_group_offsets(group_id).await?),
-        false => (admin.group_offsets(group_id).await?, Vec::new()),
-    };
-    if group.state == "Dead" && group.members.is_empty() && committed.is_empty() {
+    let stored = stored_offsets(admin, group_id, group.is_share_group()).await?;
+    if group.state == "Dead" && group.members.is_empty() && stored.is_empty() {
         bail!("group {group_id} does not exist; `pillion group list` lists the groups");
     }
-    let mut found: BTreeMap<(String, i32), PartitionLag> = BTreeMap::new();
-    let entry = |topic: &str, partition| PartitionLag {
-        topic: topic.to_owned(),
-        partition,
-        committed: None,
-        start: None,
-        end: None,
-        members: Vec::new(),
-        known_lag: None,
-    };
-    for offset in committed {
-        let place = (offset.topic.clone(), offset.partition);
-        let one = found.entry(place).or_insert_with(|| entry(&offset.topic, offset.partition));
-        one.committed = Some(offset);
-    }
-    for ShareOffset { topic, partition, start_offset, lag, .. } in shared {
-        let committed = start_offset.map(|offset| CommittedOffset {
-            topic: topic.clone(),
-            partition,
-            offset,
-            leader_epoch: -1,
-            metadata: None,
-        });
-        let one = PartitionLag { committed, known_lag: lag, ..entry(&topic, partition) };
-        found.insert((topic, partition), one);
-    }
+    let mut found: BTreeMap<_, _> = stored.into_iter().map(|one| ((one.topic.clone(), one.partition), one)).collect();
+    let mut readers: BTreeMap<_, Vec<usize>> = BTreeMap::new();
     for (index, member) in group.members.iter().enumerate() {
         for held in &member.assigned {
-            let place = (held.topic.clone(), held.partition);
-            found.entry(place).or_insert_with(|| entry(&held.topic, held.partition)).members.push(index);
+            let (topic, partition) = (held.topic.clone(), held.partition);
+            readers.entry((topic.clone(), partition)).or_default().push(index);
+            found.entry((topic.clone(), partition)).or_insert(PartitionLag { topic, partition, ..Default::default() });
         }
     }
     let mut partitions: Vec<PartitionLag> = found.into_values().collect();
-    add_logs(admin, &mut partitions).await?;
+    for of_topic in partitions.chunk_by_mut(|one, next| one.topic == next.topic) {
+        // Listing the offsets of a deleted topic would wait for it to appear.
+        match admin.describe_topics(&[of_topic[0].topic.clone()]).await {
+            Ok(_) => add_log_ranges(admin, of_topic).await?,
+            Err(error) if error.error_code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
     let kind = if are_members_hidden { group.protocol.clone() } else { group.kind().to_owned() };
-    Ok(GroupLag { group, kind, are_members_hidden, partitions })
+    Ok(GroupLag { group, kind, are_members_hidden, partitions, readers })
 }
 
 /// State and members; of a group that is none of consumers, what the list of groups tells.
@@ -170,39 +118,4 @@ async fn described(admin: &Admin, group_id: &str) -> Result<(GroupDescription, b
         epochs: None,
     };
     Ok((group, true))
-}
-
-/// Where the logs begin and end; a topic that is gone has neither.
-async fn add_logs(admin: &Admin, partitions: &mut [PartitionLag]) -> Result<()> {
-    let mut logs: BTreeMap<String, Option<Bounds>> = BTreeMap::new();
-    for partition in partitions {
-        if !logs.contains_key(&partition.topic) {
-            let bounds = bounds(admin, &partition.topic).await?;
-            logs.insert(partition.topic.clone(), bounds);
-        }
-        let Some(Some(Bounds { starts, ends })) = logs.get(&partition.topic) else { continue };
-        let at = |offsets: &[Option<i64>]| *usize::try_from(partition.partition).ok().and_then(|at| offsets.get(at))?;
-        (partition.start, partition.end) = (at(starts), at(ends));
-    }
-    Ok(())
-}
-
-/// Log start offsets and high watermarks of a topic's partitions.
-struct Bounds {
-    starts: Vec<Option<i64>>,
-    ends: Vec<Option<i64>>,
-}
-
-/// Those of a topic; `None` when it is gone.
-async fn bounds(admin: &Admin, topic: &str) -> Result<Option<Bounds>, AdminError> {
-    let is_gone = |code: Option<ErrorCode>| code == Some(ErrorCode::UnknownTopicOrPartition);
-    match admin.describe_topics(&[topic.to_owned()]).await {
-        Ok(_) => {}
-        Err(error) if is_gone(error.error_code()) => return Ok(None),
-        Err(error) => return Err(error),
-    }
-    let offsets = |listed: Vec<pillion_client::ListedOffset>| listed.into_iter().map(|one| one.offset).collect();
-    let starts = admin.list_offsets_seen(topic, Offset::Earliest).await?;
-    let ends = admin.list_offsets_seen(topic, Offset::Latest).await?;
-    Ok(Some(Bounds { starts: offsets(starts), ends: offsets(ends) }))
 }

@@ -1,14 +1,13 @@
 //! `pillion group reset-offsets`: puts what a group has committed elsewhere. Says what it would do, unless told to do it.
 
-mod plan;
-
-use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, bail};
+use anyhow::{Result, bail};
 use clap::{ArgGroup, Args};
-use pillion_client::{Admin, Client, CommittedOffset, ErrorCode, GroupError, GroupMetadata, Offset, TopicPartition};
+use pillion_client::internal::lag::PartitionLag;
+use pillion_client::internal::reset::{self, Planned, ResetError, Target};
+use pillion_client::{Admin, IsolationLevel};
 use serde_json::{Value, json};
 
 use super::delete::advised;
@@ -16,9 +15,7 @@ use super::lag::{GroupLag, offsets_of};
 use super::places::Place;
 use crate::cli::cluster::ClusterFlags;
 use crate::cli::duration;
-use crate::cli::text::{Table, ago, or_dash, write_json};
-
-use plan::{Log, Planned, Target, planned};
+use crate::cli::text::{Table, ago, or_dash, time_or_age, write_json};
 
 /// Change a group's committed offsets, or a share group's start offsets; without --execute, only preview the change
 #[derive(Debug, Args)]
@@ -47,7 +44,7 @@ pub(super) struct ResetOffsets {
     #[arg(long)]
     all_topics: bool,
     /// New position: start, end, current, an offset, or a time (UTC unless it has an offset, or @MILLISECONDS)
-    #[arg(long, value_name = "POSITION")]
+    #[arg(long, value_name = "POSITION", value_parser = parse_target)]
     to: Option<Target>,
     /// Move by this many offsets; a negative number moves back
     #[arg(long, value_name = "±N", allow_hyphen_values = true)]
@@ -89,16 +86,19 @@ impl ResetOffsets {
         if self.share && !is_share_group {
             bail!("group {} exists and is not a share group; omit --share, or choose another name", self.group);
         }
-        let planned = self.plan(&admin, lag.as_ref()).await?;
+        let planned = self.plan(&admin, lag.as_ref().map_or(&[], |lag| &lag.partitions)).await?;
         if planned.is_empty() {
             bail!("the group has no committed offsets for these topics, so there is nothing to reset");
         }
-        if self.execute && is_share_group {
-            let offset = |one: &Planned| (TopicPartition::new(&one.topic, one.partition), one.offset);
-            let offsets: Vec<_> = planned.iter().map(offset).collect();
-            admin.alter_share_group_offsets(&self.group, &offsets).await.map_err(|error| anyhow!(advised(&error)))?;
-        } else if self.execute {
-            self.commit(&client, &planned).await?;
+        if self.execute {
+            match reset::apply(&client, &self.group, is_share_group, &planned).await {
+                Ok(()) => {}
+                Err(ResetError::HasMembers) => {
+                    bail!("group {} has members now: stop them first; nothing was changed", self.group)
+                }
+                Err(ResetError::Commit(error)) => return Err(error.into()),
+                Err(ResetError::Share(error)) => bail!(advised(&error)),
+            }
         }
         self.write(&planned, is_share_group)
     }
@@ -109,38 +109,25 @@ impl ResetOffsets {
         if is_there { offsets_of(admin, &self.group).await.map(Some) } else { Ok(None) }
     }
 
-    async fn plan(&self, admin: &Admin, lag: Option<&GroupLag>) -> Result<Vec<Planned>> {
-        let committed: BTreeMap<(String, i32), i64> = lag
-            .iter()
-            .flat_map(|lag| &lag.partitions)
-            .filter_map(|one| Some(((one.topic.clone(), one.partition), one.committed.as_ref()?.offset)))
-            .collect();
+    async fn plan(&self, admin: &Admin, stored: &[PartitionLag]) -> Result<Vec<Planned>> {
         let mut topics: Vec<&str> = self.places.iter().map(|place| place.topic.as_str()).collect();
         if self.all_topics {
-            topics.extend(committed.keys().map(|(topic, _)| topic.as_str()));
+            topics.extend(stored.iter().filter(|one| one.committed.is_some()).map(|one| one.topic.as_str()));
         }
         topics.sort_unstable();
         topics.dedup();
-        let target = self.target();
-        let mut all = Vec::new();
+        let (target, mut all) = (self.target(), Vec::new());
         for topic in topics {
-            let logs = logs(admin, topic, &target).await?;
-            for place in self.places.iter().filter(|place| place.topic == topic) {
-                let missing = place.partitions.iter().find(|wanted| logs.iter().all(|log| log.partition != **wanted));
-                if let Some(missing) = missing {
-                    bail!("topic {topic} has no partition {missing}");
-                }
+            // As in kafka-consumer-groups.sh, the end is the high watermark.
+            let plans = reset::plan(admin, topic, target, IsolationLevel::ReadUncommitted, stored).await?;
+            let mut named = self.places.iter().filter(|place| place.topic == topic).flat_map(|place| &place.partitions);
+            if let Some(missing) = named.find(|partition| **partition as usize >= plans.len()) {
+                bail!("topic {topic} has no partition {missing}");
             }
-            for log in logs {
-                let current = committed.get(&(topic.to_owned(), log.partition)).copied();
-                let is_meant = match self.all_topics {
-                    true => current.is_some(),
-                    false => self.places.iter().any(|place| place.has(topic, log.partition)),
-                };
-                if is_meant {
-                    all.extend(planned(topic, &log, current, &target));
-                }
-            }
+            all.extend(plans.into_iter().flatten().filter(|one| match self.all_topics {
+                true => one.current.is_some(),
+                false => self.places.iter().any(|place| place.has(topic, one.partition)),
+            }));
         }
         Ok(all)
     }
@@ -149,26 +136,6 @@ impl ResetOffsets {
         let ago = self.ago.map(|age| Target::Time(ago(age)));
         let shift = self.shift_by.map(Target::Shift);
         self.to.or(shift).or(ago).unwrap_or(Target::Current)
-    }
-
-    async fn commit(&self, client: &Client, planned: &[Planned]) -> Result<()> {
-        let offset = |one: &Planned| CommittedOffset {
-            topic: one.topic.clone(),
-            partition: one.partition,
-            offset: one.offset,
-            leader_epoch: -1,
-            metadata: None,
-        };
-        let outside = GroupMetadata::outside(&self.group);
-        match client.commit_offsets(&outside, planned.iter().map(offset).collect()).await {
-            Ok(()) => Ok(()),
-            Err(GroupError::NotOfGeneration { code } | GroupError::NotCommitted { code })
-                if matches!(code, ErrorCode::UnknownMemberId | ErrorCode::NonEmptyGroup) =>
-            {
-                bail!("group {} has members now: stop them first; nothing was changed", self.group)
-            }
-            Err(error) => Err(error.into()),
-        }
     }
 
     fn write(&self, planned: &[Planned], is_share_group: bool) -> Result<()> {
@@ -203,19 +170,36 @@ impl ResetOffsets {
     }
 }
 
-/// The logs of a topic's partitions, and what the target comes to in each where the cluster must be asked.
-async fn logs(admin: &Admin, topic: &str, target: &Target) -> Result<Vec<Log>> {
-    let starts = admin.list_offsets(topic, Offset::Earliest).await?;
-    let ends = admin.list_offsets(topic, Offset::Latest).await?;
-    let found = match target {
-        Target::Time(ms) => Some(admin.list_offsets(topic, Offset::Timestamp(*ms)).await?),
-        _ => None,
-    };
-    let log = |(index, (start, end)): (usize, (&pillion_client::ListedOffset, &pillion_client::ListedOffset))| Log {
-        partition: end.partition,
-        start: start.offset.unwrap_or(0),
-        end: end.offset.unwrap_or(0),
-        at_time: found.as_ref().and_then(|found| found.get(index)?.offset),
-    };
-    Ok(starts.iter().zip(&ends).enumerate().map(log).collect())
+fn parse_target(text: &str) -> Result<Target, String> {
+    match text {
+        "start" | "earliest" => Ok(Target::Start),
+        "end" | "latest" => Ok(Target::End),
+        "current" => Ok(Target::Current),
+        _ => match text.parse::<i64>() {
+            Ok(offset) if offset >= 0 => Ok(Target::At(offset)),
+            Ok(_) => Err("an offset cannot be negative; use --shift-by to move back".to_owned()),
+            Err(_) => time_or_age(text).map(Target::Time).map_err(|_| {
+                "expected start, end, current, an offset, or a time such as 2026-01-31T12:00:00Z".to_owned()
+            }),
+        },
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn targets_are_read_as_people_write_them() {
+        for (text, target) in [
+            ("start", Target::Start),
+            ("latest", Target::End),
+            ("7", Target::At(7)),
+            ("1970-01-01T00:00:01Z", Target::Time(1_000)),
+            ("@5", Target::Time(5)),
+        ] {
+            assert_eq!(parse_target(text), Ok(target));
+        }
+        assert!(parse_target("-5").is_err() && parse_target("soon").is_err());
+    }
 }

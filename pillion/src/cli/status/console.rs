@@ -2,14 +2,14 @@
 //!
 //! Invariant: a console that is not there, or is something else, is no error.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use pillion_client::{ClientConfig, SecurityConfig};
 use pillion_console::ConsoleConfig;
+use pillion_console::internal::{CapturedTable, Pause};
+use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 
 use crate::http_exchange::{self, HttpAnswer};
 
@@ -36,26 +36,6 @@ pub(super) struct Overview {
 pub(super) struct CapturedTables {
     pub(super) total: usize,
     pub(super) tables: Vec<CapturedTable>,
-}
-
-/// A table that a connector captures.
-#[derive(Debug, Clone, Deserialize, Serialize)]
-pub(super) struct CapturedTable {
-    pub(super) connector: String,
-    pub(super) table: String,
-    pub(super) topic: String,
-    /// Counts by operation.
-    pub(super) changes: BTreeMap<String, u64>,
-    pub(super) snapshot: TableSnapshot,
-}
-
-/// A table's latest snapshot.
-#[derive(Debug, Clone, Deserialize, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct TableSnapshot {
-    pub(super) state: String,
-    pub(super) rows_read: u64,
-    pub(super) rows_estimated: Option<u64>,
 }
 
 /// The process.
@@ -98,15 +78,6 @@ impl Connector {
     pub(super) fn captures_tables(&self) -> bool {
         self.capture.as_deref() == Some("tables")
     }
-}
-
-/// The failure that a connector is paused by.
-#[derive(Debug, Clone, Deserialize, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Pause {
-    pub(super) reason: String,
-    pub(super) since_ms: i64,
-    pub(super) attempts: u64,
 }
 
 /// The console to ask, and the user to log in as.

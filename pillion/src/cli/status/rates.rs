@@ -32,7 +32,7 @@ impl Rates {
         }
         let committed = |look: &Look, group: &str| {
             let lag = look.groups.iter().find(|lag| lag.group.group_id == group)?;
-            Some(lag.partitions.iter().filter_map(|one| one.committed.as_ref()).map(|one| one.offset).sum::<i64>())
+            Some(lag.partitions.iter().filter_map(|one| one.committed).sum::<i64>())
         };
         for lag in &now.groups {
             let group = &lag.group.group_id;

@@ -3,7 +3,9 @@
 use std::io::{self, Write};
 use std::time::{Duration, SystemTime};
 
-use super::console::{Overview, TableSnapshot};
+use pillion_console::internal::TableSnapshot;
+
+use super::console::Overview;
 use super::look::{Connector, Look, Topic};
 use super::rates::Rates;
 use crate::cli::duration;

@@ -1,0 +1,46 @@
+//! Parts of the JSON API that `pillion status` reads and prints again. This module is not part of the stable API.
+//!
+//! The command also reads the consoles of earlier releases, so a new field needs `#[serde(default)]`.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// A table that a connector captures.
+#[derive(Debug, Clone, Deserialize, Serialize)]
+pub struct CapturedTable {
+    /// The connector's name.
+    pub connector: String,
+    /// The table's qualified name.
+    pub table: String,
+    /// The topic of its changes.
+    pub topic: String,
+    /// Counts by operation.
+    pub changes: BTreeMap<String, u64>,
+    /// Its latest snapshot.
+    pub snapshot: TableSnapshot,
+}
+
+/// The progress of a table's snapshot.
+#[derive(Debug, Clone, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct TableSnapshot {
+    /// The name of a [`pillion_cdc::TableSnapshotState`].
+    pub state: String,
+    /// The rows read so far.
+    pub rows_read: u64,
+    /// PostgreSQL's estimate of the table's rows.
+    pub rows_estimated: Option<u64>,
+}
+
+/// The failure that has paused a connector.
+#[derive(Debug, Clone, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Pause {
+    /// The error, without credentials.
+    pub reason: String,
+    /// The time of the first failure, in milliseconds since 1970.
+    pub since_ms: i64,
+    /// The failed attempts, including the first.
+    pub attempts: u64,
+}
