@@ -8,17 +8,10 @@ mod tests;
 pub(crate) use options::{RegistryOptions, RegistryServer};
 pub(crate) use schema::{NameError, schema_text};
 
-use apache_avro::Schema as AvroSchema;
-use apache_avro::schema::{Name, NamesRef, RecordField, RecordSchema, UnionSchema};
-use serde::ser::{Error as _, SerializeTupleStruct};
-use serde::{Serialize, Serializer};
 use thiserror::Error;
 
 use super::schema::{Kind, Schema};
 use super::value::Value;
-
-/// The binary encoding contains no names, so the encoder gives this one to every record.
-const RECORD_NAME: &str = "Record";
 
 /// The bytes that precede a datum: a zero and the id of its schema in the registry.
 pub(crate) fn frame(schema_id: u32) -> [u8; 5] {
@@ -35,95 +28,74 @@ pub(crate) struct MismatchError;
 #[derive(Debug, Clone)]
 pub(crate) struct AvroEncoder {
     schema: Schema,
-    /// The types and union branches of [`schema_text`], without its names and annotations.
-    encoding: AvroSchema,
 }
 
 impl AvroEncoder {
     pub(crate) fn new(schema: &Schema) -> AvroEncoder {
-        AvroEncoder { schema: schema.clone(), encoding: encoding(schema) }
+        AvroEncoder { schema: schema.clone() }
     }
 
     /// Appends `value` without a frame. After an error, `out` may end in a part of it.
     pub(crate) fn encode_datum(&self, value: &Value<'_>, out: &mut Vec<u8>) -> Result<(), MismatchError> {
-        let datum = Datum { schema: &self.schema, value };
-        // The library's error is dropped, because it may quote the value.
-        apache_avro::write_avro_datum_ref(&self.encoding, &NamesRef::new(), &datum, out).map_err(|_| MismatchError)?;
-        Ok(())
+        write_datum(&self.schema, value, out)
     }
 }
 
-fn encoding(schema: &Schema) -> AvroSchema {
-    let required = match &schema.kind {
-        Kind::Boolean => AvroSchema::Boolean,
-        Kind::Int16 | Kind::Int32 => AvroSchema::Int,
-        Kind::Int64 => AvroSchema::Long,
-        Kind::Float32 => AvroSchema::Float,
-        Kind::Float64 => AvroSchema::Double,
-        Kind::String => AvroSchema::String,
-        Kind::Bytes => AvroSchema::Bytes,
-        Kind::Array(items) => AvroSchema::array(encoding(items)).build(),
-        Kind::Map(values) => AvroSchema::map(encoding(values)).build(),
-        Kind::Struct(fields) => {
-            let fields = fields
-                .iter()
-                .map(|field| RecordField::builder().name(&field.name).schema(encoding(&field.schema)).build());
-            let name = Name::new(RECORD_NAME).expect("the name is valid");
-            AvroSchema::Record(RecordSchema::builder().name(name).fields(fields.collect()).build())
+fn write_datum(schema: &Schema, value: &Value<'_>, out: &mut Vec<u8>) -> Result<(), MismatchError> {
+    let is_null = matches!(value, Value::Null);
+    if schema.is_optional {
+        let [is_first_null, _] = schema::union_branches(schema, true, false);
+        write_long(i64::from(is_null != is_first_null), out);
+    }
+    match (&schema.kind, value) {
+        (_, Value::Null) if schema.is_optional => {}
+        (Kind::Boolean, Value::Boolean(value)) => out.push(u8::from(*value)),
+        (Kind::Int16 | Kind::Int32, Value::Int(value)) if i32::try_from(*value).is_ok() => write_long(*value, out),
+        (Kind::Int64, Value::Int(value)) => write_long(*value, out),
+        (Kind::Float32, Value::Float32(value)) => out.extend(value.to_le_bytes()),
+        (Kind::Float64, Value::Float64(value)) => out.extend(value.to_le_bytes()),
+        (Kind::String, Value::String(text)) => write_bytes(text.as_bytes(), out),
+        (Kind::Bytes, Value::Bytes(bytes)) => write_bytes(bytes, out),
+        (Kind::Array(schema), Value::Array(items)) => {
+            write_block(items, out, |item, out| write_datum(schema, item, out))?
         }
-    };
-    if !schema.is_optional {
-        return required;
-    }
-    let branches = schema::union_branches(schema, AvroSchema::Null, required);
-    AvroSchema::Union(UnionSchema::new(branches.into()).expect("null and one other type form a union"))
-}
-
-/// A value with its schema, which the library serializes without building a tree of its own.
-struct Datum<'a> {
-    schema: &'a Schema,
-    value: &'a Value<'a>,
-}
-
-/// A [`Datum`] whose union branch, if it has one, is already written.
-struct Present<'a>(&'a Datum<'a>);
-
-impl Serialize for Datum<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match self.value {
-            Value::Null if self.schema.is_optional => serializer.serialize_none(),
-            _ if self.schema.is_optional => serializer.serialize_some(&Present(self)),
-            _ => Present(self).serialize(serializer),
+        (Kind::Map(schema), Value::Map(entries)) => write_block(entries, out, |(key, value), out| {
+            write_bytes(key.as_bytes(), out);
+            write_datum(schema, value, out)
+        })?,
+        (Kind::Struct(fields), Value::Struct(values)) if fields.len() == values.len() => {
+            fields.iter().zip(values).try_for_each(|(field, value)| write_datum(&field.schema, value, out))?;
         }
+        _ => return Err(MismatchError),
     }
+    Ok(())
 }
 
-impl Serialize for Present<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        match (&self.0.schema.kind, self.0.value) {
-            (Kind::Boolean, Value::Boolean(value)) => serializer.serialize_bool(*value),
-            (Kind::Int16 | Kind::Int32, Value::Int(value)) => {
-                serializer.serialize_i32(i32::try_from(*value).map_err(S::Error::custom)?)
-            }
-            (Kind::Int64, Value::Int(value)) => serializer.serialize_i64(*value),
-            (Kind::Float32, Value::Float32(value)) => serializer.serialize_f32(*value),
-            (Kind::Float64, Value::Float64(value)) => serializer.serialize_f64(*value),
-            (Kind::String, Value::String(text)) => serializer.serialize_str(text),
-            (Kind::Bytes, Value::Bytes(bytes)) => serializer.serialize_bytes(bytes),
-            (Kind::Array(schema), Value::Array(items)) => {
-                serializer.collect_seq(items.iter().map(|value| Datum { schema, value }))
-            }
-            (Kind::Map(schema), Value::Map(entries)) => {
-                serializer.collect_map(entries.iter().map(|(key, value)| (key, Datum { schema, value })))
-            }
-            (Kind::Struct(fields), Value::Struct(values)) => {
-                let mut record = serializer.serialize_tuple_struct(RECORD_NAME, values.len())?;
-                for (field, value) in fields.iter().zip(values) {
-                    record.serialize_field(&Datum { schema: &field.schema, value })?;
-                }
-                record.end()
-            }
-            _ => Err(S::Error::custom(MismatchError)),
-        }
+/// An array or a map is one block with a count, unless it is empty, and then a count of 0.
+fn write_block<T>(
+    items: &[T],
+    out: &mut Vec<u8>,
+    write: impl Fn(&T, &mut Vec<u8>) -> Result<(), MismatchError>,
+) -> Result<(), MismatchError> {
+    if !items.is_empty() {
+        write_long(items.len() as i64, out);
     }
+    items.iter().try_for_each(|item| write(item, out))?;
+    write_long(0, out);
+    Ok(())
+}
+
+fn write_bytes(bytes: &[u8], out: &mut Vec<u8>) {
+    write_long(bytes.len() as i64, out);
+    out.extend_from_slice(bytes);
+}
+
+/// Zigzag encoding in groups of seven bits.
+fn write_long(value: i64, out: &mut Vec<u8>) {
+    let mut rest = ((value << 1) ^ (value >> 63)).cast_unsigned();
+    while rest >= 0x80 {
+        out.push(rest as u8 | 0x80);
+        rest >>= 7;
+    }
+    out.push(rest as u8);
 }

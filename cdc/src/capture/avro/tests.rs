@@ -94,6 +94,27 @@ fn the_datum_is_the_converters() {
 }
 
 #[test]
+fn the_avro_library_reads_extreme_numbers_and_empty_collections() {
+    use apache_avro::types::Value as Decoded;
+
+    let schema = Schema::new(Kind::Array(Box::new(Schema::new(Kind::Int64))));
+    let theirs = apache_avro::Schema::parse_str(&schema_text(&schema).unwrap()).unwrap();
+    let reader = apache_avro::reader::datum::GenericDatumReader::builder(&theirs).build().unwrap();
+    let powers = (0..63).flat_map(|bits| [(1_i64 << bits) - 1, 1 << bits, -(1 << bits), -(1 << bits) - 1]);
+    for numbers in [Vec::new(), powers.chain([i64::MIN, i64::MAX]).collect()] {
+        let mut bytes = Vec::new();
+        let array = Value::Array(numbers.iter().copied().map(Value::Int).collect());
+        AvroEncoder::new(&schema).encode_datum(&array, &mut bytes).unwrap();
+        let mut rest = &bytes[..];
+        assert_eq!(
+            reader.read_value(&mut rest).unwrap(),
+            Decoded::Array(numbers.into_iter().map(Decoded::Long).collect())
+        );
+        assert!(rest.is_empty());
+    }
+}
+
+#[test]
 fn a_default_that_json_cannot_hold_is_omitted_from_text_and_encoding_alike() {
     let schema = Schema::new(Kind::Float64).optional().with_default(Value::Float64(f64::NAN));
     assert_eq!(schema_text(&schema).unwrap(), r#"["null","double"]"#);
