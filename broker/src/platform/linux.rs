@@ -27,6 +27,19 @@ pub(crate) fn read_ahead(file: BorrowedFd<'_>, offset: u64, length: u64) {
     let _ = rustix::fs::fadvise(file, offset, NonZeroU64::new(length), Advice::WillNeed);
 }
 
+/// Hints that reads through this descriptor are not sequential.
+pub(crate) fn disable_read_ahead(file: BorrowedFd<'_>) {
+    let _ = rustix::fs::fadvise(file, 0, None, Advice::Random);
+}
+
+/// Drops a range from the page cache.
+pub(crate) fn evict(file: BorrowedFd<'_>, offset: u64, length: u64) {
+    // The kernel keeps a page that the range covers only in part.
+    let page = 4096;
+    let (start, end) = (offset / page * page, (offset + length).next_multiple_of(page));
+    let _ = rustix::fs::fadvise(file, start, NonZeroU64::new(end - start), Advice::DontNeed);
+}
+
 /// Extends a file by a range of zeroes, if its file system can do that without writing them.
 pub(crate) fn preallocate(file: &File, offset: u64, length: u64) -> io::Result<()> {
     match rustix::fs::fallocate(file, FallocateFlags::empty(), offset, length) {

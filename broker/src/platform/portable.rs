@@ -20,6 +20,12 @@ pub(crate) fn read_cached_at(file: &File, offset: u64, buffer: &mut [u8]) -> io:
 /// The kernel's own read-ahead has to do.
 pub(crate) fn read_ahead(_: BorrowedFd<'_>, _: u64, _: u64) {}
 
+/// Does nothing: it is only a hint.
+pub(crate) fn disable_read_ahead(_: BorrowedFd<'_>) {}
+
+/// Does nothing: the range stays cached.
+pub(crate) fn evict(_: BorrowedFd<'_>, _: u64, _: u64) {}
+
 /// Files grow as they are written.
 pub(crate) fn preallocate(_: &File, _: u64, _: u64) -> io::Result<()> {
     Ok(())

@@ -11,6 +11,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::alphabet::URL_SAFE;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD, URL_SAFE_NO_PAD};
 use thiserror::Error;
 use uuid::Uuid;
 
@@ -239,26 +242,14 @@ fn check_meta(path: &Path, meta: &str, node_id: i32) -> Result<(String, Uuid, Op
     Ok((cluster_id, directory_id, (!is_complete).then_some(completed)))
 }
 
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
-
 /// A UUID as Kafka prints it: URL-safe base64 without padding, 22 characters.
 pub(crate) fn base64(uuid: Uuid) -> String {
-    let mut bits = uuid.as_u128();
-    let mut text = [0_u8; 22];
-    // 22 characters hold 132 bits: the four missing ones are zeroes at the end.
-    text[21] = ALPHABET[((bits & 0x3) << 4) as usize];
-    bits >>= 2;
-    for character in text[..21].iter_mut().rev() {
-        *character = ALPHABET[(bits & 0x3f) as usize];
-        bits >>= 6;
-    }
-    text.iter().map(|character| char::from(*character)).collect()
+    URL_SAFE_NO_PAD.encode(uuid)
 }
 
 /// The UUID that [`base64`] prints so; `None` for any other text.
 fn from_base64(text: &str) -> Option<Uuid> {
-    let digit = |character: u8| ALPHABET.iter().position(|known| *known == character);
-    let (last, front) = text.as_bytes().split_last().filter(|(_, front)| front.len() == 21)?;
-    let bits = front.iter().try_fold(0_u128, |bits, character| Some(bits << 6 | digit(*character)? as u128))?;
-    Some(Uuid::from_u128(bits << 2 | (digit(*last)? >> 4) as u128))
+    // Java ignores the four spare bits of the last character, so Kafka accepts ids in which they are set.
+    let decoder = GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
+    Uuid::from_slice(&decoder.decode(text).ok()?).ok()
 }

@@ -60,10 +60,9 @@ pub(crate) fn bring(file: &dyn DiskFile, position: u64, length: usize, ahead: u6
 }
 
 /// Keeps reads through this descriptor from bringing more into memory than they ask for.
-pub(crate) fn disable_read_ahead(_file: &dyn DiskFile) {
-    #[cfg(target_os = "linux")]
-    if let Some(descriptor) = _file.descriptor() {
-        let _ = rustix::fs::fadvise(descriptor, 0, None, rustix::fs::Advice::Random);
+pub(crate) fn disable_read_ahead(file: &dyn DiskFile) {
+    if let Some(descriptor) = file.descriptor() {
+        platform::disable_read_ahead(descriptor);
     }
 }
 
@@ -76,18 +75,9 @@ pub(crate) fn read_without_caching(file: &dyn DiskFile, position: u64, buffer: &
     let cold_from = position + cached as u64;
     let cold = file.read_at(cold_from, &mut buffer[cached..])?;
     // Where even the byte that was just read seems to be missing, the file system does not reveal what is in use.
-    #[cfg(target_os = "linux")]
     if let Some(descriptor) = file.descriptor().filter(|_| cold > 0 && file.read_cached_at(cold_from, &mut [0]).is_ok())
     {
-        // The kernel keeps a page that the range covers only in part.
-        let page = 4096;
-        let (start, end) = (cold_from / page * page, (cold_from + cold as u64).next_multiple_of(page));
-        let _ = rustix::fs::fadvise(
-            descriptor,
-            start,
-            std::num::NonZeroU64::new(end - start),
-            rustix::fs::Advice::DontNeed,
-        );
+        platform::evict(descriptor, cold_from, cold as u64);
     }
     Ok(cached + cold)
 }
