@@ -41,3 +41,6 @@ pub(crate) use properties::read_properties;
 pub(crate) use security::has_authorizer;
 pub(crate) use typed::{Configuration, Parts, replica_set_access};
 pub(crate) use values::{CREDENTIALS_IN_ADDRESS, normalized};
+
+#[cfg(test)]
+mod tests;
