@@ -22,6 +22,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use pillion_settings::{Description, Table};
 use thiserror::Error;
 
 pub use authentication::SecurityProtocol;
@@ -30,14 +31,10 @@ pub(crate) use limits::{FULL_BATCH_BYTES, Limits, PARTITION_BYTES, RequestLimits
 pub(crate) use log_config::LogConfig;
 pub(crate) use log_settings::LogSettings;
 pub use memory::{MemoryBudget, MemoryPool};
-pub(crate) use rows::{Setting, TakesEffect};
 pub(crate) use volume::Volume;
 
 use crate::config::topic::TopicValues;
-use kept::KEPT;
-use log_settings::LOG_SETTINGS;
 use memory::BudgetSetting;
-use rows::SETTINGS;
 
 /// What an acknowledgement promises.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -72,6 +69,8 @@ pub struct ListenerConfig {
 }
 
 /// Everything a broker can be told.
+///
+/// A new option is a private field of this struct, with a key for [`BrokerConfig::set`].
 #[derive(Debug, Clone)]
 pub struct BrokerConfig {
     /// Where logs and the catalogue are kept.
@@ -167,51 +166,50 @@ impl BrokerConfig {
     /// The defaults, for a data directory and one listener.
     #[must_use]
     pub fn new(data_directory: impl Into<PathBuf>, listen: impl Into<String>) -> Self {
-        Self {
+        let blank = Self {
             data_directory: data_directory.into(),
             listeners: vec![ListenerConfig { name: "PLAINTEXT".to_owned(), bind: listen.into(), advertised: None }],
-            node_id: 1,
+            node_id: 0,
             durability: Durability::Sync,
-            auto_create_topics: true,
-            default_partitions: 1,
+            auto_create_topics: false,
+            default_partitions: 0,
             log: LogSettings::default(),
-            request_bytes_max: 100 << 20,
-            queued_request_bytes_max: Some(32 << 20),
-            send_buffer_bytes: Some(100 << 10),
-            connections_max: 20_000,
-            connections_per_address_max: 20_000,
-            connection_idle_max: Duration::from_secs(600),
-            frame_timeout: Duration::from_secs(30),
+            request_bytes_max: 0,
+            queued_request_bytes_max: None,
+            send_buffer_bytes: None,
+            connections_max: 0,
+            connections_per_address_max: 0,
+            connection_idle_max: Duration::ZERO,
+            frame_timeout: Duration::ZERO,
             free_bytes_min: None,
             unsynced_bytes_max: None,
-            // Kafka waits 3 s for more members; a sidecar's services come one by one and want to start (trap 6).
             group_initial_rebalance_delay: Duration::ZERO,
-            group_session_timeout_min: Duration::from_secs(6),
-            group_session_timeout_max: Duration::from_secs(1800),
-            group_size_max: i32::MAX as usize,
-            offsets_partitions: 50,
-            offset_metadata_bytes_max: 4096,
-            offsets_retention: Duration::from_secs(7 * 24 * 3600),
-            transactions_partitions: 50,
-            transaction_timeout_max: Duration::from_secs(900),
-            transactional_id_expiration: Duration::from_secs(7 * 24 * 3600),
-            fetch_bytes_max: 55 << 20,
-            fetch_sessions_max: 1_000,
-            fetch_session_safe_for: Duration::from_secs(120),
+            group_session_timeout_min: Duration::ZERO,
+            group_session_timeout_max: Duration::ZERO,
+            group_size_max: 0,
+            offsets_partitions: 0,
+            offset_metadata_bytes_max: 0,
+            offsets_retention: Duration::ZERO,
+            transactions_partitions: 0,
+            transaction_timeout_max: Duration::ZERO,
+            transactional_id_expiration: Duration::ZERO,
+            fetch_bytes_max: 0,
+            fetch_sessions_max: 0,
+            fetch_session_safe_for: Duration::ZERO,
             span_mode: BrokerSpanMode::Off,
-            // Far above a sync on any disk that is well, below what a person waits for.
-            span_slow: Duration::from_millis(100),
+            span_slow: Duration::ZERO,
             memory_budget: BudgetSetting::Auto,
             partitions_max: None,
             journal_bytes: None,
-            delete_topics: true,
+            delete_topics: false,
             authentication: Default::default(),
             authorization: Default::default(),
             consumer_groups: Default::default(),
             share_groups: Default::default(),
             cluster: Default::default(),
             given: BTreeSet::new(),
-        }
+        };
+        TABLES.iter().fold(blank, |config, table| table.with_defaults(config))
     }
 
     /// Sets a value by its key.
@@ -222,32 +220,23 @@ impl BrokerConfig {
         if let Some(outcome) = self.authentication.set(key, value) {
             return outcome;
         }
-        let known = table().find(|setting| setting.key == key);
+        let known = table().find(|setting| setting.name == key);
         let setting = known.ok_or_else(|| ConfigError::UnknownKey { key: key.to_owned(), nearest: nearest(key) })?;
-        setting.take(self, value)?;
-        self.given.insert(setting.key);
+        apply(setting, self, value)?;
+        self.given.insert(setting.name);
         Ok(())
     }
 
     /// Every key with its value, in the table's order. A value nobody set and that has no default is empty.
     #[must_use]
     pub fn settings(&self) -> Vec<(&'static str, String)> {
-        table().map(|setting| (setting.key, (setting.show)(self))).collect()
+        table().map(|setting| (setting.name, setting.show(self))).collect()
     }
 
     /// Every key with what it takes, what it falls back to and what it does, in the table's order.
     #[must_use]
     pub fn described() -> Vec<SettingDescription> {
-        let built_in = Self::new("", "");
-        let described = |setting: &Setting| SettingDescription {
-            key: setting.key,
-            kind: setting.kind.name(),
-            expected: setting.expected,
-            default: (setting.show)(&built_in),
-            documentation: setting.documentation,
-            is_dynamic: setting.is_dynamic(),
-        };
-        table().map(described).collect()
+        broker_settings().map(described).collect()
     }
 
     /// The memory budget: `memory.budget.bytes`, or by default a share of the cgroup's memory limit.
@@ -302,20 +291,54 @@ pub enum ConfigError {
     },
 }
 
-/// Every row: the broker's own, then what concerns logs and topics.
+/// One row of the broker's tables.
+pub(crate) type Setting = pillion_settings::Setting<BrokerConfig>;
+
+static TABLES: [&Table<BrokerConfig>; 6] = [
+    &rows::SETTINGS,
+    &log_settings::SETTINGS,
+    &consumer_groups::SETTINGS,
+    &share_groups::SETTINGS,
+    &authorization::SETTINGS,
+    &cluster::SETTINGS,
+];
+
+/// Every row, in the order of the manual.
 pub(crate) fn table() -> impl Iterator<Item = &'static Setting> {
-    let groups = consumer_groups::SETTINGS.iter().chain(share_groups::SETTINGS);
-    SETTINGS.iter().chain(LOG_SETTINGS).chain(groups).chain(authorization::SETTINGS).chain(cluster::SETTINGS)
+    TABLES.iter().flat_map(|table| table.rows())
+}
+
+/// The broker's settings, except those of TLS and SASL.
+pub fn broker_settings() -> impl Iterator<Item = &'static Description> {
+    table().map(|setting| &**setting)
 }
 
 /// The row of a key, be it one that is only kept.
 pub(crate) fn setting(key: &str) -> Option<&'static Setting> {
-    table().chain(KEPT).find(|setting| setting.key == key)
+    table().chain(kept()).find(|setting| setting.name == key)
 }
 
 /// Kafka's settings of things that are not here: kept when somebody sets them at run time.
 pub(crate) fn kept() -> impl Iterator<Item = &'static Setting> {
-    KEPT.iter()
+    kept::KEPT.rows()
+}
+
+/// Parses and stores a value. An invalid one changes nothing.
+fn apply(setting: &'static Setting, config: &mut BrokerConfig, value: &str) -> Result<(), ConfigError> {
+    let invalid =
+        |_| ConfigError::InvalidValue { key: setting.name, value: value.to_owned(), expected: setting.reported() };
+    setting.set(config, value).map(drop).map_err(invalid)
+}
+
+fn described(setting: &'static Description) -> SettingDescription {
+    SettingDescription {
+        key: setting.name,
+        kind: setting.kind.name(),
+        expected: &setting.expected,
+        default: setting.default.to_owned(),
+        documentation: setting.documentation,
+        is_dynamic: setting.is_dynamic(),
+    }
 }
 
 /// Settings that have no row of their own, for they are told apart before or follow from another one.
@@ -335,5 +358,5 @@ fn nearest(key: &str) -> &'static str {
         let back = known.bytes().rev().zip(key.bytes().rev()).take_while(|(left, right)| left == right).count();
         front + back
     };
-    table().map(|setting| setting.key).max_by_key(|known| common(known)).unwrap_or("node.id")
+    table().map(|setting| setting.name).max_by_key(|known| common(known)).unwrap_or("node.id")
 }

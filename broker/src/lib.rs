@@ -50,3 +50,10 @@ pub use server::start::{Broker, RunningBroker};
 pub use storage::data_directory::DataDirectoryError;
 pub use storage::disk::{Disk, DiskFile, Entry, HeldSyncs, MappedFile, RealDisk, SimulatedDisk, Space};
 pub use storage::log::LogError;
+
+/// Unstable items for pillion's other crates.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::config::authentication::security_settings;
+    pub use crate::config::broker_settings;
+}

@@ -49,3 +49,10 @@ pub use postgres::{
 };
 pub use progress::{Divergence, Progress, SourceName, StartError};
 pub use status::{Pause, Snapshot, State, Status, TableOperation, TableSnapshot, TableSnapshotState, TableStatus};
+
+/// Unstable items for pillion's other crates.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::capture::{capture_settings, is_mask};
+    pub use crate::config::{DEFAULT_BOOTSTRAP, connector_settings};
+}

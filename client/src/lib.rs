@@ -62,3 +62,9 @@ pub use transaction::{
     AbortCause, Transaction, TransactionError, TransactionErrorClass, TransactionOutcome, TransactionalConfig,
     TransactionalProducer,
 };
+
+/// Unstable items for pillion's other crates.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::security::security_settings;
+}

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-/// Settings beyond [`crate::ClientConfig`], for [`crate::Client::connect_with`].
+/// Settings beyond [`crate::ClientConfig`], for [`crate::Client::connect_with`]. New options of the client, its
+/// producers and its consumers are added here.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClientOptions {

@@ -3,10 +3,13 @@
 use std::net::SocketAddr;
 
 use hyper::Uri;
+use pillion_settings::{Description, Parser, Setting, Table, exact_boolean, field, text};
 use pillion_trace_context::redact;
 use thiserror::Error;
 
-/// The console's settings.
+use crate::options;
+
+/// The console's settings. This struct gains no fields: a new option goes into [`crate::ConsoleOptions`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConsoleConfig {
     /// `ui.listen`: where it listens; `None` for `none`, which switches it off. Default 127.0.0.1:9180: this machine only.
@@ -40,15 +43,31 @@ pub enum ConsoleConfigError {
     },
 }
 
+type Row = Setting<ConsoleConfig>;
+
+#[rustfmt::skip]
+static SETTINGS: Table<ConsoleConfig> = Table::new(|| vec![
+    Row::new(ConsoleConfig::LISTEN, address().or_none("none"), ConsoleConfig::DEFAULT_LISTEN, field!(listen),
+        "the address for metrics, health checks and the web console; loopback only by default; if the default port is in use, a free port is chosen"),
+    Row::new(ConsoleConfig::ALLOW_WRITES, exact_boolean().verbatim(), "false", field!(allow_writes),
+        "whether the web console may produce records, replay dead letters, create, configure and delete topics, reset offsets and pause connectors"),
+    Row::new(ConsoleConfig::TRACE_URL, text("an http or https URL with {traceId} in it").verbatim().matching(is_trace_url).or_none(""),
+        "", field!(trace_url),
+        "the link target for trace ids in the web console, such as http://localhost:16686/trace/{traceId}"),
+    Row::new(ConsoleConfig::SAGAS_URL, base_address().or_none(""), "", field!(sagas_url),
+        "the service whose sagas the web console shows; it must serve GET /sagas?state=… and GET /orders/{id} like the example's order service; without it, no sagas are shown"),
+]);
+
+/// The console's settings, in the order of the manual.
+pub fn console_settings() -> impl Iterator<Item = &'static Description> {
+    SETTINGS.descriptions().take(1).chain(options::SETTINGS.descriptions()).chain(SETTINGS.descriptions().skip(1))
+}
+
 impl Default for ConsoleConfig {
     fn default() -> Self {
-        Self {
-            listen: Some(Self::DEFAULT_LISTEN.to_owned()),
-            is_listen_given: false,
-            allow_writes: false,
-            trace_url: None,
-            sagas_url: None,
-        }
+        let blank =
+            Self { listen: None, is_listen_given: false, allow_writes: false, trace_url: None, sagas_url: None };
+        SETTINGS.with_defaults(blank)
     }
 }
 
@@ -71,32 +90,34 @@ impl ConsoleConfig {
     /// # Errors
     /// [`ConsoleConfigError`]; nothing is changed then.
     pub fn set(&mut self, key: &str, value: &str) -> Result<(), ConsoleConfigError> {
-        let refused = |expected| Err(ConsoleConfigError::Value { value: redact::url(value), expected });
-        match key {
-            Self::LISTEN if value == "none" => (self.listen, self.is_listen_given) = (None, true),
-            Self::LISTEN if is_address(value) => {
-                (self.listen, self.is_listen_given) = (Some(value.to_owned()), true);
-            }
-            Self::LISTEN => return refused("HOST:PORT (port 0 picks a free one), or none"),
-            Self::ALLOW_WRITES => match value.parse() {
-                Ok(allow) => self.allow_writes = allow,
-                Err(_) => return refused("true or false"),
-            },
-            Self::TRACE_URL if value.is_empty() => self.trace_url = None,
-            Self::TRACE_URL if is_trace_url(value) => self.trace_url = Some(value.to_owned()),
-            Self::TRACE_URL => return refused("an http or https URL with {traceId} in it"),
-            Self::SAGAS_URL if value.is_empty() => self.sagas_url = None,
-            Self::SAGAS_URL if is_base_address(value) => {
-                self.sagas_url = Some(value.trim_end_matches('/').to_owned());
-            }
-            Self::SAGAS_URL => return refused("an http URL without user or query, such as http://localhost:8081"),
-            _ => return Err(ConsoleConfigError::Unknown(key.to_owned())),
-        }
+        set(&SETTINGS, self, key, value)?;
+        self.is_listen_given |= key == Self::LISTEN;
         Ok(())
     }
 }
 
-pub(crate) fn is_address(value: &str) -> bool {
+pub(crate) fn set<C>(
+    table: &'static Table<C>,
+    config: &mut C,
+    key: &str,
+    value: &str,
+) -> Result<(), ConsoleConfigError> {
+    let row = table.find(key).ok_or_else(|| ConsoleConfigError::Unknown(key.to_owned()))?;
+    let shown = || if row.is_secret() { redact::MASK.to_owned() } else { redact::url(value) };
+    row.set(config, value).map(drop).map_err(|_| ConsoleConfigError::Value { value: shown(), expected: row.reported() })
+}
+
+pub(crate) fn address() -> Parser<String> {
+    let parser = text("HOST:PORT (port 0 picks a free port), or none").verbatim().matching(is_address);
+    parser.reporting("HOST:PORT (port 0 picks a free one), or none")
+}
+
+fn base_address() -> Parser<String> {
+    let parser = text("an http URL without user or query, such as http://localhost:8081").verbatim();
+    parser.matching(is_base_address).map(|url| url.trim_end_matches('/').to_owned())
+}
+
+fn is_address(value: &str) -> bool {
     let is_named = |(host, port): (&str, &str)| !host.is_empty() && !host.contains(':') && port.parse::<u16>().is_ok();
     value.parse::<SocketAddr>().is_ok() || value.rsplit_once(':').is_some_and(is_named)
 }

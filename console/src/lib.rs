@@ -40,3 +40,9 @@ pub use options::ConsoleOptions;
 pub use server::{Console, ConsoleError, serve_routes};
 pub use traces::TraceStore;
 pub use watched::{Cluster, Watched, WatchedConnector};
+
+/// Unstable items for pillion's other crates.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::config::console_settings;
+}

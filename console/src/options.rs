@@ -4,14 +4,15 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use pillion_broker::MemoryBudget;
+use pillion_settings::masking::Secret;
+use pillion_settings::{Kind, Parser, Setting, Table, choice_in_any_case, exact_boolean, field, password, text};
 use pillion_tls::{KeyStore, ReloadingServerConfig, ServerSettings, Source, TlsError};
-use pillion_trace_context::redact;
 
-use crate::config::{ConsoleConfigError, is_address};
+use crate::config::{ConsoleConfigError, address, set};
 use crate::hosts::AllowedHosts;
 
-/// Further settings, for [`crate::Console::start_with`].
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+/// Further settings, for [`crate::Console::start_with`]. New options of the console are added here.
+#[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConsoleOptions {
     pub(crate) allowed_hosts: Option<AllowedHosts>,
@@ -28,15 +29,54 @@ pub struct ConsoleOptions {
     pub(crate) are_metrics_public: bool,
     certificate: Option<PathBuf>,
     key: Option<PathBuf>,
-    key_password: Option<Password>,
+    key_password: Option<Secret>,
 }
 
-#[derive(Clone, PartialEq, Eq)]
-struct Password(String);
+type Row = Setting<ConsoleOptions>;
 
-impl std::fmt::Debug for Password {
-    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str("********")
+#[rustfmt::skip]
+pub(crate) static SETTINGS: Table<ConsoleOptions> = Table::new(|| vec![
+    Row::new(ConsoleOptions::METRICS_LISTEN, address().or_none("none").or_none("").map(Option::flatten),
+        "none", field!(metrics_listen),
+        "the address of a second listener that serves only /healthz, /readyz and /metrics, for probes and Prometheus"),
+    Row::new(ConsoleOptions::METRICS_PUBLIC, exact_boolean().verbatim(), "false", field!(are_metrics_public),
+        "whether ui.metrics.listen serves the series that name topics and groups although the console has a login"),
+    Row::new(ConsoleOptions::LOGIN, choice_in_any_case(&[("auto", None), ("true", Some(true)), ("false", Some(false))]).verbatim(),
+        "auto", field!(login),
+        "whether the web console requires a user of the cluster and applies that user's ACLs; auto turns it on if this process's broker has authentication or an authorizer"),
+    Row::new(ConsoleOptions::SSL_CERTIFICATE, path("a PEM or PKCS#12 file"), "", field!(certificate),
+        "the certificate chain that turns on HTTPS for ui.listen; it is reloaded when the file changes"),
+    Row::new(ConsoleOptions::SSL_KEY, path("a PEM file"), "", field!(key),
+        "the private key of the console's certificate, unless the certificate's file holds it"),
+    Row::new(ConsoleOptions::SSL_KEY_PASSWORD, password("a password").verbatim().map(|text| Secret::new(&text)).or_none(""),
+        "", field!(key_password), "the password of the console's encrypted key or PKCS#12 file"),
+    Row::new(ConsoleOptions::ALLOWED_HOSTS, hosts().or_none(""), "", field!(allowed_hosts),
+        "the Host names that both listeners accept in addition to localhost and IP addresses; without it, only a listener on a loopback address checks the name"),
+]);
+
+fn path(expected: &str) -> Parser<Option<PathBuf>> {
+    text(expected).verbatim().map(PathBuf::from).or_none("")
+}
+
+fn hosts() -> Parser<AllowedHosts> {
+    let expected = "host names separated by commas; *.example.com matches subdomains, and * every name";
+    Parser::new(Kind::Text, expected, AllowedHosts::parse)
+        .reporting("host names without scheme or port, separated by commas, such as pillion,*.example.com")
+}
+
+impl Default for ConsoleOptions {
+    fn default() -> Self {
+        SETTINGS.with_defaults(Self {
+            allowed_hosts: None,
+            metrics_listen: None,
+            memory_budget: None,
+            login: None,
+            awaits_start: false,
+            are_metrics_public: false,
+            certificate: None,
+            key: None,
+            key_password: None,
+        })
     }
 }
 
@@ -71,27 +111,7 @@ impl ConsoleOptions {
     /// # Errors
     /// [`ConsoleConfigError`]; nothing is changed then.
     pub fn set(&mut self, key: &str, value: &str) -> Result<(), ConsoleConfigError> {
-        let refused = |expected| ConsoleConfigError::Value { value: redact::url(value), expected };
-        match key {
-            Self::ALLOWED_HOSTS if value.trim().is_empty() => self.allowed_hosts = None,
-            Self::ALLOWED_HOSTS => {
-                let expected = "host names without scheme or port, separated by commas, such as pillion,*.example.com";
-                self.allowed_hosts = Some(AllowedHosts::parse(value).ok_or_else(|| refused(expected))?);
-            }
-            Self::METRICS_LISTEN if value.is_empty() || value == "none" => self.metrics_listen = None,
-            Self::METRICS_LISTEN if is_address(value) => self.metrics_listen = Some(value.to_owned()),
-            Self::METRICS_LISTEN => return Err(refused("HOST:PORT (port 0 picks a free one), or none")),
-            Self::METRICS_PUBLIC => self.are_metrics_public = value.parse().map_err(|_| refused("true or false"))?,
-            Self::LOGIN if value.eq_ignore_ascii_case("auto") => self.login = None,
-            Self::LOGIN => {
-                self.login = Some(value.to_ascii_lowercase().parse().map_err(|_| refused("auto, true or false"))?);
-            }
-            Self::SSL_CERTIFICATE => self.certificate = (!value.is_empty()).then(|| value.into()),
-            Self::SSL_KEY => self.key = (!value.is_empty()).then(|| value.into()),
-            Self::SSL_KEY_PASSWORD => self.key_password = (!value.is_empty()).then(|| Password(value.to_owned())),
-            _ => return Err(ConsoleConfigError::Unknown(key.to_owned())),
-        }
-        Ok(())
+        set(&SETTINGS, self, key, value)
     }
 
     /// Reads the certificate and its key, if they are set. A call before [`crate::Console::start_with`] gives a more
@@ -119,7 +139,7 @@ impl ConsoleOptions {
                 return Err(TlsError::invalid(Self::SSL_CERTIFICATE, reason));
             }
         };
-        let password = self.key_password.as_ref().map(|password| password.0.as_str());
+        let password = self.key_password.as_ref().map(Secret::expose);
         let mut settings = ServerSettings::new(store.with_password(password).with_key_password(password));
         settings.alpn_protocols = vec![b"http/1.1".to_vec()];
         ReloadingServerConfig::load(settings).map(Some)

@@ -33,8 +33,8 @@ pub(crate) use effective::effective;
 pub(crate) use file::{read_text, read_toml};
 pub(crate) use fixed::FixedSettings;
 pub(crate) use keys::{
-    AUTO_INIT, BOOTSTRAP_SERVERS, CAPTURE, CLUSTER_POSTGRES, Change, Key, LISTENERS, LOG_DIRS, POSTGRES_URL,
-    PUBLICATION_NAME, Part, SLOT_NAME, TABLE_INCLUDE_LIST, all as keys, environment_name,
+    AUTO_INIT, BOOTSTRAP_SERVERS, CAPTURE, CLUSTER_POSTGRES, Key, LISTENERS, LOG_DIRS, POSTGRES_URL, PUBLICATION_NAME,
+    Part, SLOT_NAME, TABLE_INCLUDE_LIST, all as keys, environment_name,
 };
 pub(crate) use layers::{Layers, Origin};
 pub(crate) use properties::read_properties;

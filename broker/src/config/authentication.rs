@@ -9,13 +9,14 @@ mod keys;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use super::{BrokerConfig, ConfigError, SettingDescription};
-use keys::{KEYS, Lookup};
+use pillion_settings::masking::KAFKA_HIDDEN as HIDDEN;
+
+use super::{BrokerConfig, ConfigError, SettingDescription, described};
+use keys::Lookup;
+pub use keys::security_settings;
 pub(crate) use keys::{PROTOCOL_MAP, SecurityKey};
 
 const LISTENER_PREFIX: &str = "listener.name.";
-/// Shown in place of a secret.
-const HIDDEN: &str = "[hidden]";
 
 /// The protection of a listener's connections.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -78,11 +79,11 @@ impl AuthenticationSettings {
     pub(super) fn set(&mut self, key: &str, value: &str) -> Option<Result<(), ConfigError>> {
         let Lookup::Known(row) = keys::find(key)? else { return Some(Ok(())) };
         let value = if row.is_secret() { value } else { value.trim() };
-        if !value.is_empty() && !row.accepts(value) {
+        if !value.is_empty() && row.set(&mut (), value).is_err() {
             let value = if row.is_secret() { HIDDEN } else { value }.to_owned();
-            return Some(Err(ConfigError::InvalidValue { key: row.name, value, expected: row.expected() }));
+            return Some(Err(ConfigError::InvalidValue { key: row.name, value, expected: row.reported() }));
         }
-        self.values.insert(key.to_ascii_lowercase(), (row, value.to_owned()));
+        self.values.insert(key.to_ascii_lowercase(), (&**row, value.to_owned()));
         Some(Ok(()))
     }
 
@@ -93,7 +94,7 @@ impl AuthenticationSettings {
 
     /// The keys without a prefix that were not set.
     pub(crate) fn defaults(&self) -> impl Iterator<Item = &'static SecurityKey> {
-        KEYS.iter().filter(|row| !self.values.contains_key(row.name))
+        security_settings().filter(|row| !self.values.contains_key(row.name))
     }
 
     /// The keys, without their prefixes, whose values differ in `other`.
@@ -181,7 +182,7 @@ impl<'a> ScopedSettings<'a> {
 
     /// The value that applies, or the default if there is one.
     pub(crate) fn get(&self, name: &str) -> Option<&'a str> {
-        let default = || KEYS.iter().find(|row| row.name == name).map(|row| row.default);
+        let default = || security_settings().find(|row| row.name == name).map(|row| row.default);
         self.entry(name).map(|(_, value)| value).or_else(default).filter(|value| !value.is_empty())
     }
 
@@ -232,15 +233,7 @@ impl BrokerConfig {
     /// The TLS and SASL settings, without prefixes. They are not part of [`BrokerConfig::described`].
     #[must_use]
     pub fn described_security() -> Vec<SettingDescription> {
-        let described = |row: &SecurityKey| SettingDescription {
-            key: row.name,
-            kind: row.kind().name(),
-            expected: row.expected(),
-            default: row.default.to_owned(),
-            documentation: row.documentation,
-            is_dynamic: false,
-        };
-        KEYS.iter().map(described).collect()
+        security_settings().map(described).collect()
     }
 
     /// The TLS and SASL settings that were set, by their full keys. Secrets are shown as `[hidden]`.

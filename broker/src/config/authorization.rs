@@ -1,14 +1,16 @@
 //! The settings of the authorizer and of client quotas.
 
-use super::rows::number;
-use super::topic::ConfigKind;
-use super::{Setting, TakesEffect};
+use pillion_settings::{Kind, Parser, Table, boolean, choice, field, number};
+
+use super::rows::INT_MAX;
+use super::{BrokerConfig, Setting};
 
 /// Kafka's authorizer, and its predecessor from the time of ZooKeeper. Both apply the same rules.
 const AUTHORIZERS: [&str; 2] =
     ["org.apache.kafka.metadata.authorizer.StandardAuthorizer", "kafka.security.authorizer.AclAuthorizer"];
 
-#[derive(Debug, Clone)]
+/// `Default` is a blank value, which `BrokerConfig::new` fills from [`SETTINGS`].
+#[derive(Debug, Clone, Default)]
 pub(crate) struct AuthorizationSettings {
     /// `authorizer.class.name`.
     authorizer: Option<&'static str>,
@@ -22,18 +24,6 @@ pub(crate) struct AuthorizationSettings {
     pub(crate) quota_window_seconds: u32,
 }
 
-impl Default for AuthorizationSettings {
-    fn default() -> Self {
-        Self {
-            authorizer: None,
-            super_users: Vec::new(),
-            allow_if_no_acl: false,
-            quota_windows: 11,
-            quota_window_seconds: 1,
-        }
-    }
-}
-
 impl AuthorizationSettings {
     /// Whether ACLs are enforced.
     pub(crate) fn is_enabled(&self) -> bool {
@@ -41,60 +31,30 @@ impl AuthorizationSettings {
     }
 }
 
-pub(super) const SETTINGS: &[Setting] = &[
-    Setting {
-        key: "authorizer.class.name",
-        kind: ConfigKind::Text,
-        expected: "org.apache.kafka.metadata.authorizer.StandardAuthorizer, or empty for no ACLs",
-        documentation: "the authorizer that enforces ACLs; without one, every client is allowed every operation",
-        takes_effect: TakesEffect::AtStart,
-        apply: |config, value| {
-            config.authorization.authorizer = match value.trim() {
-                "" => None,
-                name => Some(AUTHORIZERS.into_iter().find(|known| *known == name)?),
-            };
-            Some(())
-        },
-        show: |config| config.authorization.authorizer.unwrap_or_default().to_owned(),
-    },
-    Setting {
-        key: "super.users",
-        kind: ConfigKind::Text,
-        expected: "principals separated by semicolons, such as User:admin;User:backup",
-        documentation: "the principals that are allowed every operation, regardless of ACLs",
-        takes_effect: TakesEffect::AtStart,
-        apply: |config, value| {
-            let principals = value.split(';').map(str::trim).filter(|principal| !principal.is_empty());
-            let principals = principals.map(|principal| principal.contains(':').then(|| principal.to_owned()));
-            config.authorization.super_users = principals.collect::<Option<_>>()?;
-            Some(())
-        },
-        show: |config| config.authorization.super_users.join(";"),
-    },
-    Setting {
-        key: "allow.everyone.if.no.acl.found",
-        kind: ConfigKind::Boolean,
-        expected: "true or false",
-        documentation: "whether a resource that no ACL matches is open to everyone instead of only to super users",
-        takes_effect: TakesEffect::AtStart,
-        apply: |config, value| {
-            config.authorization.allow_if_no_acl = value.trim().to_ascii_lowercase().parse().ok()?;
-            Some(())
-        },
-        show: |config| config.authorization.allow_if_no_acl.to_string(),
-    },
-    number!(
-        "quota.window.num",
-        authorization.quota_windows,
-        u32,
-        1..=2_147_483_647,
-        "the number of quota windows; a client that was idle may use the quota of all but one of them at once"
-    ),
-    number!(
-        "quota.window.size.seconds",
-        authorization.quota_window_seconds,
-        u32,
-        1..=2_147_483_647,
-        "the length of a quota window, and the longest throttle time for request_percentage"
-    ),
-];
+fn authorizer() -> Parser<Option<&'static str>> {
+    let expected = "org.apache.kafka.metadata.authorizer.StandardAuthorizer, or empty for no ACLs";
+    choice(&AUTHORIZERS.map(|name| (name, name))).expecting(expected).or_none("")
+}
+
+fn principals() -> Parser<Vec<String>> {
+    let parse = |list: &str| {
+        let principals = list.split(';').map(str::trim).filter(|principal| !principal.is_empty());
+        principals.map(|principal| principal.contains(':').then(|| principal.to_owned())).collect::<Option<Vec<_>>>()
+    };
+    let expected = "principals separated by semicolons, such as User:admin;User:backup";
+    Parser::new(Kind::Text, expected, parse).shown(|principals| principals.join(";"))
+}
+
+#[rustfmt::skip]
+pub(super) static SETTINGS: Table<BrokerConfig> = Table::new(|| vec![
+    Setting::new("authorizer.class.name", authorizer(), "", field!(authorization.authorizer),
+        "the authorizer that enforces ACLs; without one, every client is allowed every operation"),
+    Setting::new("super.users", principals(), "", field!(authorization.super_users),
+        "the principals that are allowed every operation, regardless of ACLs"),
+    Setting::new("allow.everyone.if.no.acl.found", boolean(), "false", field!(authorization.allow_if_no_acl),
+        "whether a resource that no ACL matches is open to everyone instead of only to super users"),
+    Setting::new("quota.window.num", number(1..=INT_MAX), "11", field!(authorization.quota_windows),
+        "the number of quota windows; a client that was idle may use the quota of all but one of them at once"),
+    Setting::new("quota.window.size.seconds", number(1..=INT_MAX), "1", field!(authorization.quota_window_seconds),
+        "the length of a quota window, and the longest throttle time for request_percentage"),
+]);

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
-use super::rows::{duration, number};
-use super::topic::ConfigKind;
-use super::{Setting, TakesEffect};
+use pillion_settings::Kind::{Int, List};
+use pillion_settings::{Parser, Table, choice_in_any_case, field, number};
+
+use super::rows::{INT_MAX, time};
+use super::{BrokerConfig, Setting};
 
 /// A broker-wide default, and the range within which a group may override it.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Bounded {
     pub(crate) default: Duration,
     pub(crate) min: Duration,
@@ -15,7 +17,7 @@ pub(crate) struct Bounded {
 }
 
 /// The settings that consumer groups and share groups each have.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct MembershipSettings {
     pub(crate) session_timeout: Bounded,
     pub(crate) heartbeat_interval: Bounded,
@@ -50,7 +52,7 @@ impl Assignor {
 }
 
 /// The directions in which a group with members may change between the classic and the consumer protocol.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct MigrationPolicy {
     pub(crate) upgrade: bool,
     pub(crate) downgrade: bool,
@@ -65,7 +67,8 @@ const MIGRATION_POLICIES: [(&str, MigrationPolicy); 4] = [
 
 const PROTOCOLS: [&str; 4] = ["classic", "consumer", "share", "streams"];
 
-#[derive(Debug, Clone)]
+/// `Default` is a blank value, which `BrokerConfig::new` fills from [`SETTINGS`].
+#[derive(Debug, Clone, Default)]
 pub(crate) struct ConsumerGroupSettings {
     pub(crate) consumer: MembershipSettings,
     pub(crate) share: MembershipSettings,
@@ -83,218 +86,91 @@ impl ConsumerGroupSettings {
     }
 }
 
-impl Default for ConsumerGroupSettings {
-    fn default() -> Self {
-        let seconds = |default, min, max| {
-            let [default, min, max] = [default, min, max].map(Duration::from_secs);
-            Bounded { default, min, max }
-        };
-        let membership = |size_max| MembershipSettings {
-            session_timeout: seconds(45, 45, 60),
-            heartbeat_interval: seconds(5, 5, 15),
-            assignment_interval: seconds(1, 0, 15),
-            size_max,
-        };
-        Self {
-            consumer: membership(i32::MAX as usize),
-            share: membership(200),
-            assignors: vec![Assignor::Uniform, Assignor::Range],
-            migration: MIGRATION_POLICIES[0].1,
-            regex_refresh_interval: Duration::from_secs(600),
-            protocols: vec!["classic", "consumer"],
-        }
-    }
+fn protocols() -> Parser<Vec<&'static str>> {
+    let parse = |list: &str| {
+        let known = |name: &str| PROTOCOLS.into_iter().find(|known| known.eq_ignore_ascii_case(name.trim()));
+        list.split(',').map(known).collect::<Option<Vec<_>>>().filter(|protocols| protocols.contains(&"classic"))
+    };
+    let expected = "a list of classic, consumer, share and streams that includes classic";
+    Parser::new(List, expected, parse).shown(|protocols| protocols.join(","))
 }
 
-pub(super) const SETTINGS: &[Setting] = &[
-    Setting {
-        key: "group.coordinator.rebalance.protocols",
-        kind: ConfigKind::List,
-        expected: "a list of classic, consumer, share and streams that includes classic",
-        documentation: "the enabled group protocols; leave out consumer to disable it (share and streams have no effect)",
-        takes_effect: TakesEffect::AtStart,
-        apply: |config, value| {
-            let known = |name: &str| PROTOCOLS.into_iter().find(|known| known.eq_ignore_ascii_case(name.trim()));
-            let protocols: Option<Vec<_>> = value.split(',').map(known).collect();
-            config.consumer_groups.protocols = protocols.filter(|protocols| protocols.contains(&"classic"))?;
-            Some(())
-        },
-        show: |config| config.consumer_groups.protocols.join(","),
-    },
-    Setting {
-        key: "group.consumer.assignors",
-        kind: ConfigKind::List,
-        expected: "a list of uniform and range",
-        documentation: "the assignors that members of a consumer group may request; the first is the default",
-        takes_effect: TakesEffect::AtStart,
-        apply: |config, value| {
-            config.consumer_groups.assignors =
-                value.split(',').map(|name| Assignor::parse(name.trim())).collect::<Option<_>>()?;
-            Some(())
-        },
-        show: |config| config.consumer_groups.assignors.iter().map(|one| one.name()).collect::<Vec<_>>().join(","),
-    },
-    Setting {
-        key: "group.consumer.migration.policy",
-        kind: ConfigKind::Text,
-        expected: "bidirectional, upgrade, downgrade or disabled",
-        documentation: "whether a group with members may change from the classic to the consumer protocol (upgrade) and back (downgrade)",
-        takes_effect: TakesEffect::AtStart,
-        apply: |config, value| {
-            let found = MIGRATION_POLICIES.iter().find(|(name, _)| name.eq_ignore_ascii_case(value.trim()));
-            config.consumer_groups.migration = found?.1;
-            Some(())
-        },
-        show: |config| {
-            let found = MIGRATION_POLICIES.iter().find(|(_, policy)| *policy == config.consumer_groups.migration);
-            found.map_or("", |(name, _)| name).to_owned()
-        },
-    },
-    duration!(
-        "group.consumer.regex.refresh.interval.ms",
-        consumer_groups.regex_refresh_interval,
-        1,
-        Int,
-        "how often regular expressions are resolved again while no topic changes, so that changed ACLs take effect"
-    ),
-    duration!(
-        "group.consumer.session.timeout.ms",
-        consumer_groups.consumer.session_timeout.default,
-        1,
-        Int,
-        "how long a member of a consumer group may go without a heartbeat before it is removed"
-    ),
-    duration!(
-        "group.consumer.min.session.timeout.ms",
-        consumer_groups.consumer.session_timeout.min,
-        1,
-        Int,
-        "the lowest consumer.session.timeout.ms that a group may be given"
-    ),
-    duration!(
-        "group.consumer.max.session.timeout.ms",
-        consumer_groups.consumer.session_timeout.max,
-        1,
-        Int,
-        "the highest consumer.session.timeout.ms that a group may be given"
-    ),
-    duration!(
-        "group.consumer.heartbeat.interval.ms",
-        consumer_groups.consumer.heartbeat_interval.default,
-        1,
-        Int,
-        "how often the members of a consumer group send heartbeats"
-    ),
-    duration!(
-        "group.consumer.min.heartbeat.interval.ms",
-        consumer_groups.consumer.heartbeat_interval.min,
-        1,
-        Int,
-        "the lowest consumer.heartbeat.interval.ms that a group may be given"
-    ),
-    duration!(
-        "group.consumer.max.heartbeat.interval.ms",
-        consumer_groups.consumer.heartbeat_interval.max,
-        1,
-        Int,
-        "the highest consumer.heartbeat.interval.ms that a group may be given"
-    ),
-    duration!(
-        "group.consumer.assignment.interval.ms",
-        consumer_groups.consumer.assignment_interval.default,
-        1,
-        Int,
-        "the longest time for which a large consumer group batches changes before it computes an assignment"
-    ),
-    duration!(
-        "group.consumer.min.assignment.interval.ms",
-        consumer_groups.consumer.assignment_interval.min,
-        1,
-        Int,
-        "the lowest consumer.assignment.interval.ms that a group may be given"
-    ),
-    duration!(
-        "group.consumer.max.assignment.interval.ms",
-        consumer_groups.consumer.assignment_interval.max,
-        1,
-        Int,
-        "the highest consumer.assignment.interval.ms that a group may be given"
-    ),
-    number!(
-        "group.consumer.max.size",
-        consumer_groups.consumer.size_max,
-        usize,
-        1..=2_147_483_647,
-        "the maximum number of members in a consumer group that uses the consumer protocol"
-    ),
-    duration!(
-        "group.share.session.timeout.ms",
-        consumer_groups.share.session_timeout.default,
-        1,
-        Int,
-        "how long a member of a share group may go without a heartbeat before it is removed"
-    ),
-    duration!(
-        "group.share.min.session.timeout.ms",
-        consumer_groups.share.session_timeout.min,
-        1,
-        Int,
-        "the lowest share.session.timeout.ms that a group may be given"
-    ),
-    duration!(
-        "group.share.max.session.timeout.ms",
-        consumer_groups.share.session_timeout.max,
-        1,
-        Int,
-        "the highest share.session.timeout.ms that a group may be given"
-    ),
-    duration!(
-        "group.share.heartbeat.interval.ms",
-        consumer_groups.share.heartbeat_interval.default,
-        1,
-        Int,
-        "how often the members of a share group send heartbeats"
-    ),
-    duration!(
-        "group.share.min.heartbeat.interval.ms",
-        consumer_groups.share.heartbeat_interval.min,
-        1,
-        Int,
-        "the lowest share.heartbeat.interval.ms that a group may be given"
-    ),
-    duration!(
-        "group.share.max.heartbeat.interval.ms",
-        consumer_groups.share.heartbeat_interval.max,
-        1,
-        Int,
-        "the highest share.heartbeat.interval.ms that a group may be given"
-    ),
-    duration!(
-        "group.share.assignment.interval.ms",
-        consumer_groups.share.assignment_interval.default,
-        1,
-        Int,
-        "the longest time for which a large share group batches changes before it computes an assignment"
-    ),
-    duration!(
-        "group.share.min.assignment.interval.ms",
-        consumer_groups.share.assignment_interval.min,
-        1,
-        Int,
-        "the lowest share.assignment.interval.ms that a group may be given"
-    ),
-    duration!(
-        "group.share.max.assignment.interval.ms",
-        consumer_groups.share.assignment_interval.max,
-        1,
-        Int,
-        "the highest share.assignment.interval.ms that a group may be given"
-    ),
-    number!(
-        "group.share.max.size",
-        consumer_groups.share.size_max,
-        usize,
-        1..=2_147_483_647,
-        "the maximum number of members in a share group"
-    ),
-];
+fn assignors() -> Parser<Vec<Assignor>> {
+    let parse = |list: &str| list.split(',').map(|name| Assignor::parse(name.trim())).collect::<Option<Vec<_>>>();
+    Parser::new(List, "a list of uniform and range", parse)
+        .shown(|assignors| assignors.iter().map(|one| one.name()).collect::<Vec<_>>().join(","))
+}
+
+#[rustfmt::skip]
+pub(super) static SETTINGS: Table<BrokerConfig> = Table::new(|| vec![
+    Setting::new("group.coordinator.rebalance.protocols", protocols(),
+        "classic,consumer", field!(consumer_groups.protocols),
+        "the enabled group protocols; leave out consumer to disable it (share and streams have no effect)"),
+    Setting::new("group.consumer.assignors", assignors(), "uniform,range", field!(consumer_groups.assignors),
+        "the assignors that members of a consumer group may request; the first is the default"),
+    Setting::new("group.consumer.migration.policy", choice_in_any_case(&MIGRATION_POLICIES),
+        "bidirectional", field!(consumer_groups.migration),
+        "whether a group with members may change from the classic to the consumer protocol (upgrade) and back (downgrade)"),
+    Setting::new("group.consumer.regex.refresh.interval.ms", time(Int, 1),
+        "600000", field!(consumer_groups.regex_refresh_interval),
+        "how often regular expressions are resolved again while no topic changes, so that changed ACLs take effect"),
+    Setting::new("group.consumer.session.timeout.ms", time(Int, 1),
+        "45000", field!(consumer_groups.consumer.session_timeout.default),
+        "how long a member of a consumer group may go without a heartbeat before it is removed"),
+    Setting::new("group.consumer.min.session.timeout.ms", time(Int, 1),
+        "45000", field!(consumer_groups.consumer.session_timeout.min),
+        "the lowest consumer.session.timeout.ms that a group may be given"),
+    Setting::new("group.consumer.max.session.timeout.ms", time(Int, 1),
+        "60000", field!(consumer_groups.consumer.session_timeout.max),
+        "the highest consumer.session.timeout.ms that a group may be given"),
+    Setting::new("group.consumer.heartbeat.interval.ms", time(Int, 1),
+        "5000", field!(consumer_groups.consumer.heartbeat_interval.default),
+        "how often the members of a consumer group send heartbeats"),
+    Setting::new("group.consumer.min.heartbeat.interval.ms", time(Int, 1),
+        "5000", field!(consumer_groups.consumer.heartbeat_interval.min),
+        "the lowest consumer.heartbeat.interval.ms that a group may be given"),
+    Setting::new("group.consumer.max.heartbeat.interval.ms", time(Int, 1),
+        "15000", field!(consumer_groups.consumer.heartbeat_interval.max),
+        "the highest consumer.heartbeat.interval.ms that a group may be given"),
+    Setting::new("group.consumer.assignment.interval.ms", time(Int, 1),
+        "1000", field!(consumer_groups.consumer.assignment_interval.default),
+        "the longest time for which a large consumer group batches changes before it computes an assignment"),
+    Setting::new("group.consumer.min.assignment.interval.ms", time(Int, 1),
+        "0", field!(consumer_groups.consumer.assignment_interval.min),
+        "the lowest consumer.assignment.interval.ms that a group may be given"),
+    Setting::new("group.consumer.max.assignment.interval.ms", time(Int, 1),
+        "15000", field!(consumer_groups.consumer.assignment_interval.max),
+        "the highest consumer.assignment.interval.ms that a group may be given"),
+    Setting::new("group.consumer.max.size", number(1..=INT_MAX),
+        "2147483647", field!(consumer_groups.consumer.size_max),
+        "the maximum number of members in a consumer group that uses the consumer protocol"),
+    Setting::new("group.share.session.timeout.ms", time(Int, 1),
+        "45000", field!(consumer_groups.share.session_timeout.default),
+        "how long a member of a share group may go without a heartbeat before it is removed"),
+    Setting::new("group.share.min.session.timeout.ms", time(Int, 1),
+        "45000", field!(consumer_groups.share.session_timeout.min),
+        "the lowest share.session.timeout.ms that a group may be given"),
+    Setting::new("group.share.max.session.timeout.ms", time(Int, 1),
+        "60000", field!(consumer_groups.share.session_timeout.max),
+        "the highest share.session.timeout.ms that a group may be given"),
+    Setting::new("group.share.heartbeat.interval.ms", time(Int, 1),
+        "5000", field!(consumer_groups.share.heartbeat_interval.default),
+        "how often the members of a share group send heartbeats"),
+    Setting::new("group.share.min.heartbeat.interval.ms", time(Int, 1),
+        "5000", field!(consumer_groups.share.heartbeat_interval.min),
+        "the lowest share.heartbeat.interval.ms that a group may be given"),
+    Setting::new("group.share.max.heartbeat.interval.ms", time(Int, 1),
+        "15000", field!(consumer_groups.share.heartbeat_interval.max),
+        "the highest share.heartbeat.interval.ms that a group may be given"),
+    Setting::new("group.share.assignment.interval.ms", time(Int, 1),
+        "1000", field!(consumer_groups.share.assignment_interval.default),
+        "the longest time for which a large share group batches changes before it computes an assignment"),
+    Setting::new("group.share.min.assignment.interval.ms", time(Int, 1),
+        "0", field!(consumer_groups.share.assignment_interval.min),
+        "the lowest share.assignment.interval.ms that a group may be given"),
+    Setting::new("group.share.max.assignment.interval.ms", time(Int, 1),
+        "15000", field!(consumer_groups.share.assignment_interval.max),
+        "the highest share.assignment.interval.ms that a group may be given"),
+    Setting::new("group.share.max.size", number(1..=INT_MAX), "200", field!(consumer_groups.share.size_max),
+        "the maximum number of members in a share group"),
+]);

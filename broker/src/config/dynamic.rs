@@ -11,9 +11,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
+use pillion_settings::Change;
 use thiserror::Error;
 
-use super::{BrokerConfig, ConfigError, Setting, TakesEffect, setting};
+use super::{BrokerConfig, ConfigError, Setting, apply, setting};
 use crate::config::topic::{ConfigChange, ConfigKind, NotAList, list};
 
 /// For which brokers a change is.
@@ -87,7 +88,7 @@ impl SettingsInForce {
         let mut changed = start.clone();
         let mut take = |(key, value): (String, String)| {
             let setting = setting(&key).filter(|setting| setting.is_dynamic());
-            let taken = setting.and_then(|setting| setting.take(&mut changed, &value).ok().map(|()| setting.key));
+            let taken = setting.and_then(|setting| apply(setting, &mut changed, &value).ok().map(|()| setting.name));
             if taken.is_none() {
                 tracing::warn!(key, value, "ignoring a stored dynamic setting that is no longer valid");
             }
@@ -119,15 +120,15 @@ impl SettingsInForce {
 
     /// What a layer says of a setting. Whoever sets something to what is built in has said it all the same.
     pub(crate) fn said(&self, layer: Layer, setting: &Setting) -> Option<String> {
-        let shown = |config: &BrokerConfig| Some((setting.show)(config)).filter(|value| !is_unset(setting, value));
+        let shown = |config: &BrokerConfig| Some(setting.show(config)).filter(|value| !is_unset(setting, value));
         match layer {
-            Layer::ThisBroker => self.this_broker.get(setting.key).cloned(),
-            Layer::EveryBroker => self.every_broker.get(setting.key).cloned(),
+            Layer::ThisBroker => self.this_broker.get(setting.name).cloned(),
+            Layer::EveryBroker => self.every_broker.get(setting.name).cloned(),
             Layer::BuiltIn => shown(&self.built_in),
             Layer::Start => {
                 let value = shown(&self.start);
                 value.filter(|value| {
-                    self.start.given.contains(setting.key) || shown(&self.built_in).as_ref() != Some(value)
+                    self.start.given.contains(setting.name) || shown(&self.built_in).as_ref() != Some(value)
                 })
             }
         }
@@ -148,11 +149,11 @@ impl SettingsInForce {
         let mut entries = self.entries(scope).clone();
         for (key, change) in changes {
             let Some(setting) = setting(key) else { continue };
-            let in_force = entries.get(setting.key).cloned().unwrap_or_else(|| self.below(scope, setting));
-            let not_a_list = |NotAList| DynamicConfigError::NoList(setting.key);
+            let in_force = entries.get(setting.name).cloned().unwrap_or_else(|| self.below(scope, setting));
+            let not_a_list = |NotAList| DynamicConfigError::NoList(setting.name);
             match change.applied(setting.kind, &in_force).map_err(not_a_list)? {
-                Some(value) => entries.insert(setting.key, value),
-                None => entries.remove(setting.key),
+                Some(value) => entries.insert(setting.name, value),
+                None => entries.remove(setting.name),
             };
         }
         self.with(scope, entries)
@@ -169,7 +170,7 @@ impl SettingsInForce {
     ) -> Result<Self, DynamicConfigError> {
         let entries: Vec<_> = entries.into_iter().collect();
         check_keys(entries.iter().map(|(key, _)| *key))?;
-        let known = entries.into_iter().filter_map(|(key, value)| Some((setting(key)?.key, value.to_owned())));
+        let known = entries.into_iter().filter_map(|(key, value)| Some((setting(key)?.name, value.to_owned())));
         self.with(scope, known.collect())
     }
 
@@ -183,13 +184,13 @@ impl SettingsInForce {
         next.start.authentication.clone_from(&self.start.authentication);
         held_back.extend(self.start.authentication.differences(&start.authentication));
         for setting in super::table().filter(|setting| !setting.is_dynamic()) {
-            let before = (setting.show)(&self.start);
-            if (setting.show)(start) == before {
+            let before = setting.show(&self.start);
+            if setting.show(start) == before {
                 continue;
             }
-            held_back.push(setting.key);
+            held_back.push(setting.name);
             // A value cannot be taken back to none: then nothing changes until the next start.
-            if setting.take(&mut next.start, &before).is_err() {
+            if apply(setting, &mut next.start, &before).is_err() {
                 return (self.clone(), held_back);
             }
         }
@@ -202,15 +203,15 @@ impl SettingsInForce {
         next.config = next.start.clone();
         for (key, value) in self.every_broker.iter().chain(&self.this_broker) {
             // It was taken before, and whether it is does not depend on the others.
-            let _ = setting(key).map(|setting| setting.take(&mut next.config, value));
+            let _ = setting(key).map(|setting| apply(setting, &mut next.config, value));
         }
         (next, held_back)
     }
 
     /// What would hold if nothing were set for these brokers while they run.
     fn below(&self, scope: Scope, setting: &Setting) -> String {
-        let every_broker = self.every_broker.get(setting.key).filter(|_| scope == Scope::ThisBroker);
-        every_broker.cloned().unwrap_or_else(|| (setting.show)(&self.start))
+        let every_broker = self.every_broker.get(setting.name).filter(|_| scope == Scope::ThisBroker);
+        every_broker.cloned().unwrap_or_else(|| setting.show(&self.start))
     }
 
     fn with(&self, scope: Scope, entries: Entries) -> Result<Self, DynamicConfigError> {
@@ -218,14 +219,14 @@ impl SettingsInForce {
         for (key, value) in entries {
             let Some(setting) = setting(key) else { continue };
             let mut alone = self.start.clone();
-            setting.take(&mut alone, &value)?;
+            apply(setting, &mut alone, &value)?;
             // As Kafka writes values back: numbers without a plus sign, lists in their order and without repetitions.
             let value = match (setting.kind, list(&value)) {
                 (ConfigKind::List, Some(parts)) => parts.join(","),
-                _ if setting.takes_effect == TakesEffect::Never => value.trim().to_owned(),
-                _ => (setting.show)(&alone),
+                _ if setting.change == Change::Never => value.trim().to_owned(),
+                _ => setting.show(&alone),
             };
-            written.insert(setting.key, value);
+            written.insert(setting.name, value);
         }
         let mut next = self.clone();
         match scope {
@@ -235,7 +236,7 @@ impl SettingsInForce {
         next.config = next.start.clone();
         for (key, value) in next.every_broker.iter().chain(&next.this_broker) {
             if let Some(setting) = setting(key) {
-                setting.take(&mut next.config, value)?;
+                apply(setting, &mut next.config, value)?;
             }
         }
         Ok(next)

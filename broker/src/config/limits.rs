@@ -156,7 +156,6 @@ fn frames_share(pool: usize) -> usize {
 
 /// Whether a setting was given, by its key or by assigning another value than the default to its field.
 fn is_explicit(config: &BrokerConfig, key: &str) -> bool {
-    let differs =
-        setting(key).is_some_and(|setting| (setting.show)(config) != (setting.show)(&BrokerConfig::new("", "")));
+    let differs = setting(key).is_some_and(|setting| setting.show(config) != setting.show(&BrokerConfig::new("", "")));
     differs || config.given.contains(key)
 }

@@ -5,14 +5,18 @@
 
 use std::time::Duration;
 
-use super::{BrokerConfig, Setting, TakesEffect};
-use crate::config::Volume;
-use crate::config::topic::{ConfigKind, TopicConfigKey, TopicValues, topic_config_key};
+use pillion_settings::Change::AtRunTime;
+use pillion_settings::Kind::{self, Int, Long};
+use pillion_settings::{Parser, Table, at_least, boolean, field, number};
+
+use super::topic::{TOPIC_CONFIG_KEYS, TopicConfigKey, TopicValues};
+use super::{BrokerConfig, Setting, Volume};
 
 const HOUR_MS: i64 = 60 * 60 * 1000;
 
 /// What concerns logs.
-#[derive(Debug, Clone, PartialEq)]
+/// `Default` is a blank value, which `BrokerConfig::new` fills from [`SETTINGS`].
+#[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct LogSettings {
     /// What topics inherit, but for the times below, which have several keys.
     topics: TopicValues,
@@ -38,31 +42,6 @@ pub(crate) struct LogSettings {
     pub(crate) recovery_threads: usize,
     /// `producer.id.expiration.ms`: how long an idle producer is remembered.
     pub(crate) producer_id_expiration: Duration,
-}
-
-impl Default for LogSettings {
-    fn default() -> Self {
-        Self {
-            topics: TopicValues::default(),
-            retention_ms: None,
-            retention_minutes: None,
-            retention_hours: 7 * 24,
-            roll_ms: None,
-            roll_hours: 7 * 24,
-            roll_jitter_ms: None,
-            roll_jitter_hours: 0,
-            flush_interval_ms: None,
-            cleaner_enabled: true,
-            // Kafka takes 128 MiB. This holds 236,000 keys a round, of a broker that is to stay below 48 MiB; more keys
-            // take more rounds.
-            cleaner_dedupe_buffer_bytes: 8 << 20,
-            cleaner_backoff: Duration::from_secs(15),
-            retention_check_interval: Duration::from_secs(300),
-            offset_checkpoint_interval: Duration::from_secs(60),
-            recovery_threads: 2,
-            producer_id_expiration: Duration::from_secs(24 * 3600),
-        }
-    }
 }
 
 impl LogSettings {
@@ -93,208 +72,69 @@ impl BrokerConfig {
     }
 }
 
-/// A setting that topics inherit as it is.
-macro_rules! inherited {
-    ($key:literal, $topic_key:literal) => {
-        Setting {
-            key: $key,
-            kind: topic_config_key($topic_key).kind,
-            expected: topic_config_key($topic_key).expected,
-            documentation: topic_config_key($topic_key).documentation,
-            takes_effect: TakesEffect::AtRunTime,
-            apply: |config, value| {
-                const KEY: &TopicConfigKey = topic_config_key($topic_key);
-                (KEY.take)(&mut config.log.topics, value.trim()).map(|_| ())
-            },
-            show: |config| {
-                const KEY: &TopicConfigKey = topic_config_key($topic_key);
-                (KEY.show)(&config.log.topics)
-            },
-        }
+/// A number of hours, minutes or milliseconds.
+fn count(kind: Kind, unit: &str, min: i128) -> Parser<i64> {
+    at_least(kind, min).expecting(&format!("a number of {unit} of at least {min}"))
+}
+
+fn millis(kind: Kind, min: i128) -> Parser<i64> {
+    count(kind, "milliseconds", min)
+}
+
+/// Kafka refuses 0, which would delete everything at once.
+fn retention(kind: Kind, unit: &str) -> Parser<i64> {
+    let parser = at_least(kind, -1).matching(|text| text.parse() != Ok(0_i64));
+    parser.expecting(&format!("a number of {unit} of at least 1, or -1 for no limit"))
+}
+
+/// The rows in the order of their names. A topic's setting also provides the row of its fallback, if that has none.
+pub(super) static SETTINGS: Table<BrokerConfig> = Table::new(|| {
+    let mut rows = own_rows();
+    let inherited = |key: &'static TopicConfigKey| {
+        let name = key.fallbacks.first().filter(|name| rows.iter().all(|row| row.name != **name))?;
+        Some(key.nested::<BrokerConfig>(&field!(log.topics)).renamed(name).applied(AtRunTime))
     };
-}
+    let inherited: Vec<_> = TOPIC_CONFIG_KEYS.rows().filter_map(inherited).collect();
+    rows.extend(inherited);
+    rows.sort_by_key(|row| row.name);
+    rows
+});
 
-/// A time that may be unset; another key holds then.
-macro_rules! optional {
-    ($kind:ident $key:literal, $field:ident, $when:ident, $expected:literal, $accepts:expr, $documentation:literal) => {
-        Setting {
-            key: $key,
-            kind: ConfigKind::$kind,
-            expected: $expected,
-            documentation: $documentation,
-            takes_effect: TakesEffect::$when,
-            apply: |config, value| {
-                config.log.$field = Some(number(ConfigKind::$kind, value).filter($accepts)?);
-                Some(())
-            },
-            show: |config| config.log.$field.map_or_else(String::new, |value| value.to_string()),
-        }
-    };
-}
-
-/// A number of hours.
-macro_rules! hours {
-    ($key:literal, $field:ident, $expected:literal, $accepts:expr, $documentation:literal) => {
-        Setting {
-            key: $key,
-            kind: ConfigKind::Int,
-            expected: $expected,
-            documentation: $documentation,
-            takes_effect: TakesEffect::AtStart,
-            apply: |config, value| {
-                config.log.$field = number(ConfigKind::Int, value).filter($accepts)?;
-                Some(())
-            },
-            show: |config| config.log.$field.to_string(),
-        }
-    };
-}
-
-/// A time in milliseconds.
-macro_rules! milliseconds {
-    ($kind:ident $key:literal, $field:ident, $when:ident, $first:literal, $documentation:literal) => {
-        Setting {
-            key: $key,
-            kind: ConfigKind::$kind,
-            expected: concat!("a number of milliseconds of at least ", $first),
-            documentation: $documentation,
-            takes_effect: TakesEffect::$when,
-            apply: |config, value| {
-                let number = number(ConfigKind::$kind, value).filter(|number| *number >= $first)?;
-                config.log.$field = Duration::from_millis(u64::try_from(number).ok()?);
-                Some(())
-            },
-            show: |config| config.log.$field.as_millis().to_string(),
-        }
-    };
-}
-
-/// A whole number as large as its kind allows.
-fn number(kind: ConfigKind, value: &str) -> Option<i64> {
-    let number = value.trim().parse().ok()?;
-    (kind != ConfigKind::Int || i32::try_from(number).is_ok()).then_some(number)
-}
-
-/// −1 for ever, or at least 1: Kafka refuses 0, which would delete everything at once.
-fn is_retention(number: &i64) -> bool {
-    *number == -1 || *number >= 1
-}
-
-/// The rows, in the order of their names.
-pub(super) const LOG_SETTINGS: &[Setting] = &[
-    inherited!("compression.gzip.level", "compression.gzip.level"),
-    inherited!("compression.lz4.level", "compression.lz4.level"),
-    inherited!("compression.type", "compression.type"),
-    inherited!("compression.zstd.level", "compression.zstd.level"),
-    milliseconds!(
-        Long "log.cleaner.backoff.ms", cleaner_backoff, AtRunTime, 0, "how long the log cleaner waits when there is nothing to compact"
-    ),
-    Setting {
-        key: "log.cleaner.dedupe.buffer.size",
-        kind: ConfigKind::Long,
-        expected: "a number of bytes of at least 1048576",
-        documentation: "the memory in bytes for deduplicating keys during compaction; at least 1 MiB",
-        takes_effect: TakesEffect::AtRunTime,
-        apply: |config, value| {
-            let bytes = value.trim().parse().ok().filter(|bytes| *bytes >= 1 << 20)?;
-            config.log.cleaner_dedupe_buffer_bytes = bytes;
-            Some(())
-        },
-        show: |config| config.log.cleaner_dedupe_buffer_bytes.to_string(),
-    },
-    inherited!("log.cleaner.delete.retention.ms", "delete.retention.ms"),
-    Setting {
-        key: "log.cleaner.enable",
-        kind: ConfigKind::Boolean,
-        expected: "true or false",
-        documentation: "whether log compaction is enabled",
-        takes_effect: TakesEffect::AtStart,
-        apply: |config, value| {
-            config.log.cleaner_enabled = value.trim().to_ascii_lowercase().parse().ok()?;
-            Some(())
-        },
-        show: |config| config.log.cleaner_enabled.to_string(),
-    },
-    inherited!("log.cleaner.max.compaction.lag.ms", "max.compaction.lag.ms"),
-    inherited!("log.cleaner.min.cleanable.ratio", "min.cleanable.dirty.ratio"),
-    inherited!("log.cleaner.min.compaction.lag.ms", "min.compaction.lag.ms"),
-    inherited!("log.cleanup.policy", "cleanup.policy"),
-    inherited!("log.flush.interval.messages", "flush.messages"),
-    optional!(
-        Long "log.flush.interval.ms", flush_interval_ms, AtRunTime, "a number of milliseconds of at least 0", |ms| *ms >= 0,
-        "the time in milliseconds after which a log is synced to disk"
-    ),
-    milliseconds!(
-        Int "log.flush.offset.checkpoint.interval.ms", offset_checkpoint_interval, AtStart, 0,
-        "how often the checkpoint files are written"
-    ),
-    inherited!("log.index.interval.bytes", "index.interval.bytes"),
-    inherited!("log.index.size.max.bytes", "segment.index.bytes"),
-    inherited!("log.message.timestamp.after.max.ms", "message.timestamp.after.max.ms"),
-    inherited!("log.message.timestamp.before.max.ms", "message.timestamp.before.max.ms"),
-    inherited!("log.message.timestamp.type", "message.timestamp.type"),
-    inherited!("log.preallocate", "preallocate"),
-    inherited!("log.retention.bytes", "retention.bytes"),
-    milliseconds!(
-        Long "log.retention.check.interval.ms", retention_check_interval, AtStart, 1,
-        "how often the broker checks for segments that retention allows it to delete"
-    ),
-    hours!(
-        "log.retention.hours",
-        retention_hours,
-        "a number of hours of at least 1, or -1 for no limit",
-        is_retention,
-        "the retention time in hours; -1 for no limit"
-    ),
-    optional!(
-        Int "log.retention.minutes", retention_minutes, AtStart, "a number of minutes of at least 1, or -1 for no limit",
-        is_retention, "the retention time in minutes; -1 for no limit"
-    ),
-    optional!(
-        Long "log.retention.ms", retention_ms, AtRunTime, "a number of milliseconds of at least 1, or -1 for no limit",
-        is_retention, "the retention time in milliseconds; -1 for no limit"
-    ),
-    hours!(
-        "log.roll.hours",
-        roll_hours,
-        "a number of hours of at least 1",
-        |hours| *hours >= 1,
-        "the age in hours at which a new segment is rolled"
-    ),
-    hours!(
-        "log.roll.jitter.hours",
-        roll_jitter_hours,
-        "a number of hours of at least 0",
-        |hours| *hours >= 0,
-        "the maximum jitter subtracted from log.roll.hours"
-    ),
-    optional!(
-        Long "log.roll.jitter.ms", roll_jitter_ms, AtRunTime, "a number of milliseconds of at least 0", |ms| *ms >= 0,
-        "the maximum jitter subtracted from log.roll.ms"
-    ),
-    optional!(
-        Long "log.roll.ms", roll_ms, AtRunTime, "a number of milliseconds of at least 1", |ms| *ms >= 1,
-        "the age in milliseconds at which a new segment is rolled"
-    ),
-    inherited!("log.segment.bytes", "segment.bytes"),
-    inherited!("log.segment.delete.delay.ms", "file.delete.delay.ms"),
-    inherited!("max.decompressed.message.bytes", "max.decompressed.message.bytes"),
-    inherited!("message.max.bytes", "max.message.bytes"),
-    inherited!("min.insync.replicas", "min.insync.replicas"),
-    Setting {
-        key: "num.recovery.threads.per.data.dir",
-        kind: ConfigKind::Int,
-        expected: "a number from 1 to 256",
-        documentation: "the number of logs that are opened in parallel at startup",
-        takes_effect: TakesEffect::AtRunTime,
-        apply: |config, value| {
-            config.log.recovery_threads = value.trim().parse().ok().filter(|threads| (1..=256).contains(threads))?;
-            Some(())
-        },
-        show: |config| config.log.recovery_threads.to_string(),
-    },
-    milliseconds!(
-        Int "producer.id.expiration.ms", producer_id_expiration, AtRunTime, 1, "how long the broker keeps the state of an idle producer"
-    ),
-    inherited!("unclean.leader.election.enable", "unclean.leader.election.enable"),
-];
+#[rustfmt::skip]
+fn own_rows() -> Vec<Setting> { vec![
+    Setting::new("log.cleaner.backoff.ms", millis(Long, 0).duration(1), "15000", field!(log.cleaner_backoff),
+        "how long the log cleaner waits when there is nothing to compact").applied(AtRunTime),
+    // Kafka's default is 128 MiB. This one holds 236,000 keys, and more keys take more passes.
+    Setting::new("log.cleaner.dedupe.buffer.size", number(1 << 20..=i128::MAX).expecting("a number of bytes of at least 1048576"),
+        "8388608", field!(log.cleaner_dedupe_buffer_bytes),
+        "the memory in bytes for deduplicating keys during compaction; at least 1 MiB").applied(AtRunTime),
+    Setting::new("log.cleaner.enable", boolean(), "true", field!(log.cleaner_enabled),
+        "whether log compaction is enabled"),
+    Setting::new("log.flush.interval.ms", millis(Long, 0).optional(), "", field!(log.flush_interval_ms),
+        "the time in milliseconds after which a log is synced to disk").applied(AtRunTime),
+    Setting::new("log.flush.offset.checkpoint.interval.ms", millis(Int, 0).duration(1),
+        "60000", field!(log.offset_checkpoint_interval), "how often the checkpoint files are written"),
+    Setting::new("log.retention.check.interval.ms", millis(Long, 1).duration(1),
+        "300000", field!(log.retention_check_interval),
+        "how often the broker checks for segments that retention allows it to delete"),
+    Setting::new("log.retention.hours", retention(Int, "hours"), "168", field!(log.retention_hours),
+        "the retention time in hours; -1 for no limit"),
+    Setting::new("log.retention.minutes", retention(Int, "minutes").optional(), "", field!(log.retention_minutes),
+        "the retention time in minutes; -1 for no limit").or_else(&["log.retention.hours"]),
+    Setting::new("log.retention.ms", retention(Long, "milliseconds").optional(), "", field!(log.retention_ms),
+        "the retention time in milliseconds; -1 for no limit").applied(AtRunTime).or_else(&["log.retention.minutes", "log.retention.hours"]),
+    Setting::new("log.roll.hours", count(Int, "hours", 1), "168", field!(log.roll_hours),
+        "the age in hours at which a new segment is rolled"),
+    Setting::new("log.roll.jitter.hours", count(Int, "hours", 0), "0", field!(log.roll_jitter_hours),
+        "the maximum jitter subtracted from log.roll.hours"),
+    Setting::new("log.roll.jitter.ms", millis(Long, 0).optional(), "", field!(log.roll_jitter_ms),
+        "the maximum jitter subtracted from log.roll.ms").applied(AtRunTime).or_else(&["log.roll.jitter.hours"]),
+    Setting::new("log.roll.ms", millis(Long, 1).optional(), "", field!(log.roll_ms),
+        "the age in milliseconds at which a new segment is rolled").applied(AtRunTime).or_else(&["log.roll.hours"]),
+    Setting::new("num.recovery.threads.per.data.dir", number(1..=256).expecting("a number from 1 to 256"),
+        "2", field!(log.recovery_threads),
+        "the number of logs that are opened in parallel at startup").applied(AtRunTime),
+    Setting::new("producer.id.expiration.ms", millis(Int, 1).duration(1),
+        "86400000", field!(log.producer_id_expiration),
+        "how long the broker keeps the state of an idle producer").applied(AtRunTime),
+] }

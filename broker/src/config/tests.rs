@@ -57,17 +57,17 @@ fn every_setting_takes_what_it_shows() {
 
 #[test]
 fn what_a_topic_key_falls_back_to_is_a_setting_that_changes_it() {
-    let known: Vec<_> = table().map(|setting| (setting.key, setting.kind)).collect();
+    let known: Vec<_> = table().map(|setting| (setting.name, setting.kind)).collect();
     let changed = [("1", "2"), ("false", "true"), ("0.25", "0.75"), ("delete", "compact"), ("gzip", "lz4")];
-    for key in TOPIC_CONFIG_KEYS {
-        for broker_key in key.broker_keys {
+    for key in TOPIC_CONFIG_KEYS.rows() {
+        for broker_key in key.fallbacks {
             assert!(known.iter().any(|(name, _)| name == broker_key), "{} falls back to {broker_key}", key.name);
             if broker_key.starts_with("log.message.timestamp.type") {
                 continue;
             }
             let shown = |value: &str| {
                 let mut config = BrokerConfig::new("", "");
-                config.set(broker_key, value).ok().map(|()| (key.show)(&config.topic_defaults()))
+                config.set(broker_key, value).ok().map(|()| key.show(&config.topic_defaults()))
             };
             let pairs = changed.iter().chain(&[("20", "30")]);
             let different = pairs.map(|(one, two)| (shown(one), shown(two)));

@@ -189,7 +189,7 @@ mod tests {
 
     /// Gives the entities the produce rates 1, 2 and so on.
     fn quotas(entities: &[Vec<(&str, Option<&str>)>]) -> Arc<Quotas> {
-        let quotas = Quotas::new(&AuthorizationSettings::default(), Account::default());
+        let quotas = Quotas::new(&crate::BrokerConfig::new("", "").authorization, Account::default());
         let entry = |(parts, rate): (&Vec<_>, u8)| {
             let (entity, mut values) =
                 (Entity::parse(parts.iter().copied()).expect("a valid entity"), Values::default());

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 use md5::{Digest, Md5};
+use pillion_settings::masking;
 use ring::digest;
 
 use super::patterns::{Pattern, invalid};
@@ -41,7 +42,7 @@ pub(super) struct Salt(String);
 
 impl fmt::Debug for Salt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("***")
+        f.write_str(masking::MASK)
     }
 }
 
@@ -137,7 +138,7 @@ pub(super) struct Masks {
 impl Masks {
     /// Sets a mask option; `None` if `name` is not one.
     pub(super) fn set(&mut self, name: &str, value: &str) -> Option<Result<(), OptionError>> {
-        let option = redacted(name).into_owned();
+        let option = masking::option_without_salt(name).unwrap_or_else(|| name.to_owned());
         let mask = Mask::parse(name)?.map_err(|expected| invalid(&option, value, expected));
         Some(mask.and_then(|mask| {
             let columns = Pattern::list(&option, value)?;
@@ -154,8 +155,7 @@ impl Masks {
     }
 }
 
-/// `name` without the salt, if it contains the name of a hash mask. In a misspelled one, the salt could be anywhere.
-pub(super) fn redacted(name: &str) -> Cow<'_, str> {
-    let end_of = |marker: &str| name.find(marker).map(|at| at + marker.len());
-    end_of(SALT_MARKER).or_else(|| end_of(HASH_PREFIX)).map_or(name.into(), |end| format!("{}***", &name[..end]).into())
+/// Whether an option has the form of a mask, whose name holds its parameters.
+pub fn is_mask(name: &str) -> bool {
+    name.starts_with("column.mask.") || name.starts_with("column.truncate.")
 }

@@ -1,21 +1,27 @@
 //! The options of table capture, under Debezium's names.
 
+mod rows;
+
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+use pillion_settings::masking;
+
 use super::avro::RegistryOptions;
 use super::history::History;
 use super::json::DecimalFormat;
 use super::mapping::TypeOptions;
-use super::masks::{self, Masks};
+use super::masks::Masks;
 use super::metadata::Metadata;
 use super::names::{Adjustment, sanitized_topic};
 use super::patterns::{Filter, Pattern, invalid};
 use super::snapshot::SnapshotOptions;
 use crate::postgres::TableName;
-use crate::router::{OptionError, is_topic_name};
+use crate::router::{OptionError, set_option};
+use rows::SETTINGS;
+pub use rows::capture_settings;
 
 /// The type modes of `preset`: the option, its value with `debezium`, and its value with `readable`.
 const PRESET_MODES: [(&str, &str, &str); 2] =
@@ -69,7 +75,7 @@ impl fmt::Debug for GivenOptions {
     }
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 struct TopicOptions {
     prefix: String,
     delimiter: String,
@@ -136,18 +142,12 @@ pub(super) enum DeleteHandling {
 
 impl Default for CaptureOptions {
     fn default() -> CaptureOptions {
-        CaptureOptions {
+        SETTINGS.with_defaults(CaptureOptions {
             is_enabled: false,
             given: GivenOptions::default(),
             is_readable: false,
             explicit_modes: Default::default(),
-            topics: TopicOptions {
-                prefix: "pillion".to_owned(),
-                delimiter: ".".to_owned(),
-                transaction: "transaction".to_owned(),
-                heartbeat_prefix: "__debezium-heartbeat".to_owned(),
-                heartbeat_name: None,
-            },
+            topics: TopicOptions::default(),
             key: Side::default(),
             value: Side::default(),
             has_schemas: None,
@@ -160,19 +160,19 @@ impl Default for CaptureOptions {
             masks: Masks::default(),
             history: History::default(),
             flatten: FlattenOptions::default(),
-            skipped: "t".to_owned(),
-            has_tombstones: true,
-            has_extended_headers: true,
+            skipped: String::new(),
+            has_tombstones: false,
+            has_extended_headers: false,
             skips_unchanged: false,
             has_transaction_metadata: false,
-            placeholder: b"__debezium_unavailable_value".to_vec(),
+            placeholder: Vec::new(),
             reselects: false,
             heartbeat_interval: None,
             heartbeat_query: None,
             types: TypeOptions::default(),
             snapshot: SnapshotOptions::default(),
             registry: RegistryOptions::default(),
-        }
+        })
     }
 }
 
@@ -189,7 +189,7 @@ impl CaptureOptions {
 
     /// An option's name as it may be shown: the salt in the name of a hash mask is replaced by `***`.
     pub fn redacted_key(name: &str) -> Cow<'_, str> {
-        masks::redacted(name)
+        masking::option_without_salt(name).map_or(name.into(), Cow::Owned)
     }
 
     /// Sets one option by its name. Returns `None` if the name is not that of a capture option, and an error if the
@@ -198,75 +198,14 @@ impl CaptureOptions {
         if let Some(index) = PRESET_MODES.iter().position(|(mode, ..)| *mode == name) {
             self.explicit_modes[index] = true;
         }
-        let own = |outcome: Result<bool, OptionError>| outcome.map(|is_own| is_own.then_some(())).transpose();
-        own(self.set_own(name, value))
-            .or_else(|| own(self.types.set(name, value)))
-            .or_else(|| own(self.snapshot.set(name, value)))
-            .or_else(|| self.registry.set(name, value))
-            .or_else(|| self.masks.set(name, value))
+        self.masks.set(name, value).or_else(|| Some(set_option(SETTINGS.find(name)?, self, value)))
     }
 
-    fn set_own(&mut self, name: &str, value: &str) -> Result<bool, OptionError> {
-        let switch = || choice(name, value, "true or false", [("true", true), ("false", false)]);
-        let is_avro = || choice(name, value, "json or avro", [("json", false), ("avro", true)]);
-        let topic = || match value.trim() {
-            part if is_topic_name(&format!("_{part}")) && !part.is_empty() => Ok(part.to_owned()),
-            _ => Err(invalid(name, value, "1 to 248 characters from a-z A-Z 0-9 . _ -")),
-        };
-        match name {
-            "capture" => {
-                self.is_enabled = choice(name, value, "outbox or tables", [("outbox", false), ("tables", true)])?
-            }
-            "preset" => self.set_preset(value)?,
-            "topic.prefix" => self.topics.prefix = topic()?,
-            "topic.delimiter" => self.topics.delimiter = topic()?,
-            "topic.transaction" => self.topics.transaction = topic()?,
-            "topic.heartbeat.prefix" => self.topics.heartbeat_prefix = topic()?,
-            "topic.heartbeat.name" => self.topics.heartbeat_name = Some(topic()?),
-            "key.format" => self.key.is_avro = is_avro()?,
-            "value.format" => self.value.is_avro = is_avro()?,
-            "schemas.enable" => self.has_schemas = Some(switch()?),
-            "key.schemas.enable" => self.key.has_schemas = Some(switch()?),
-            "value.schemas.enable" => self.value.has_schemas = Some(switch()?),
-            "schema.name.adjustment.mode" => self.schema_names = Some(adjustment(name, value)?),
-            "field.name.adjustment.mode" => self.field_names = Some(adjustment(name, value)?),
-            "schema.include.list" => self.schemas.include = Pattern::list(name, value)?,
-            "schema.exclude.list" => self.schemas.exclude = Pattern::list(name, value)?,
-            "table.exclude.list" => self.tables.exclude = Pattern::list(name, value)?,
-            "column.include.list" => self.columns.include = Pattern::list(name, value)?,
-            "column.exclude.list" => self.columns.exclude = Pattern::list(name, value)?,
-            "message.key.columns" => self.key_patterns = key_patterns(name, value)?,
-            "skipped.operations" => self.skipped = skipped_operations(name, value)?,
-            "tombstones.on.delete" => self.has_tombstones = switch()?,
-            "extended.headers.enabled" => self.has_extended_headers = switch()?,
-            "skip.messages.without.change" => self.skips_unchanged = switch()?,
-            "provide.transaction.metadata" => self.has_transaction_metadata = switch()?,
-            "unavailable.value.placeholder" => self.placeholder = placeholder(name, value)?,
-            "unavailable.value.mode" => {
-                let modes = [("placeholder", false), ("reselect", true)];
-                self.reselects = choice(name, value, "placeholder or reselect", modes)?;
-            }
-            "heartbeat.interval.ms" => {
-                let millis: u32 = value.trim().parse().map_err(|_| invalid(name, value, "0 to 4294967295"))?;
-                self.heartbeat_interval = (millis > 0).then(|| Duration::from_millis(millis.into()));
-            }
-            "heartbeat.action.query" => self.heartbeat_query = (!value.trim().is_empty()).then(|| value.to_owned()),
-            "flatten" => self.flatten.is_enabled = switch()?,
-            "add.fields" => self.flatten.fields.entries = Metadata::parse_list(name, value)?,
-            "add.headers" => self.flatten.headers.entries = Metadata::parse_list(name, value)?,
-            "add.fields.prefix" => self.flatten.fields.prefix = Some(value.trim().to_owned()),
-            "add.headers.prefix" => self.flatten.headers.prefix = Some(value.trim().to_owned()),
-            "delete.tombstone.handling.mode" => self.flatten.deletes = Some(delete_handling(name, value)?),
-            _ => return Ok(false),
-        }
-        Ok(true)
-    }
-
-    fn set_preset(&mut self, value: &str) -> Result<(), OptionError> {
-        self.is_readable = choice("preset", value, "debezium or readable", [("debezium", false), ("readable", true)])?;
+    fn set_preset(&mut self, is_readable: bool) -> Result<(), OptionError> {
+        self.is_readable = is_readable;
         for ((name, debezium, readable), is_explicit) in PRESET_MODES.into_iter().zip(self.explicit_modes) {
-            if !is_explicit {
-                self.types.set(name, if self.is_readable { readable } else { debezium })?;
+            if let Some(row) = SETTINGS.find(name).filter(|_| !is_explicit) {
+                set_option(row, self, if is_readable { readable } else { debezium })?;
             }
         }
         Ok(())
@@ -386,62 +325,4 @@ pub(super) fn qualified(table: &TableName, column: &str) -> String {
 pub(super) fn is_reserved_header(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     name == "id" || name.starts_with("pillion.") || name.starts_with("__debezium.")
-}
-
-fn choice<T, const N: usize>(
-    name: &str,
-    value: &str,
-    expected: &'static str,
-    choices: [(&str, T); N],
-) -> Result<T, OptionError> {
-    let found = choices.into_iter().find(|(text, _)| text.eq_ignore_ascii_case(value.trim()));
-    found.map(|(_, choice)| choice).ok_or_else(|| invalid(name, value, expected))
-}
-
-fn adjustment(name: &str, value: &str) -> Result<Adjustment, OptionError> {
-    let modes = [("none", Adjustment::None), ("avro", Adjustment::Avro), ("avro_unicode", Adjustment::AvroUnicode)];
-    choice(name, value, "none, avro or avro_unicode", modes)
-}
-
-fn delete_handling(name: &str, value: &str) -> Result<DeleteHandling, OptionError> {
-    let modes = [
-        ("tombstone", DeleteHandling::NullValue),
-        ("delete-to-tombstone", DeleteHandling::Tombstone),
-        ("drop", DeleteHandling::Drop),
-        ("rewrite", DeleteHandling::Rewrite),
-        ("rewrite-with-tombstone", DeleteHandling::RewriteWithTombstone),
-    ];
-    choice(name, value, "tombstone, drop, rewrite, rewrite-with-tombstone or delete-to-tombstone", modes)
-}
-
-fn skipped_operations(name: &str, value: &str) -> Result<String, OptionError> {
-    let letters = value.split(',').map(str::trim);
-    match value.trim() {
-        "none" | "" => Ok(String::new()),
-        _ if letters.clone().all(|letter| ["c", "u", "d", "t"].contains(&letter)) => Ok(letters.collect()),
-        _ => Err(invalid(name, value, "none, or a comma-separated list of c, u, d and t")),
-    }
-}
-
-fn key_patterns(name: &str, value: &str) -> Result<Vec<Pattern>, OptionError> {
-    let mut patterns = Vec::new();
-    for entry in value.split(';').filter(|entry| !entry.trim().is_empty()) {
-        let malformed = || invalid(name, entry, "SCHEMA.TABLE:COLUMN,COLUMN, with a semicolon between tables");
-        let (table, columns) = entry.split_once(':').ok_or_else(malformed)?;
-        for column in columns.split(',').map(str::trim) {
-            if column.is_empty() || table.trim().is_empty() {
-                return Err(malformed());
-            }
-            patterns.push(Pattern::new(name, &format!("{}.{column}", table.trim()))?);
-        }
-    }
-    Ok(patterns)
-}
-
-fn placeholder(name: &str, value: &str) -> Result<Vec<u8>, OptionError> {
-    let Some(digits) = value.strip_prefix("hex:") else { return Ok(value.into()) };
-    let digit = |byte: Option<&u8>| char::from(*byte?).to_digit(16);
-    let byte = |pair: &[u8]| u8::try_from(digit(pair.first())? * 16 + digit(pair.get(1))?).ok();
-    let bytes: Option<Vec<u8>> = digits.as_bytes().chunks(2).map(byte).collect();
-    bytes.ok_or_else(|| invalid(name, value, "pairs of hexadecimal digits after hex:"))
 }

@@ -2,23 +2,16 @@
 
 use std::time::Duration;
 
-use super::{ConfigError, number};
+use pillion_settings::Kind::{Int, Long};
+use pillion_settings::{Parser, Setting, Table, field, text};
+
+use super::ConfigError;
+use super::rows::{bytes, within};
 use crate::postgres::Leadership;
 use crate::progress::SourceName;
 use crate::router::is_topic_name;
 
-const PROGRESS_TOPIC_PREFIX: &str = "progress.topic.prefix";
-const MAX_REQUEST_SIZE: &str = "max.request.size";
-const TRANSACTION_TIMEOUT: &str = "transaction.timeout.ms";
-/// Kafka Connect's name, because `connections.max.idle.ms` without a prefix is the broker's setting.
-const CONNECTIONS_MAX_IDLE: &str = "producer.connections.max.idle.ms";
-
-/// Leaves room in a topic's 249 characters for a system id, a database OID and a slot name.
-const PREFIX_LENGTH_MAX: usize = 150;
-/// A progress record must fit.
-const REQUEST_BYTES_MIN: usize = 64 * 1024;
-
-/// Settings of the connection to Kafka.
+/// Settings of the connection to Kafka, and the place for any new connector option that does not concern table capture.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct KafkaOptions {
@@ -38,62 +31,55 @@ pub struct KafkaOptions {
     pub(crate) leadership: Option<Leadership>,
 }
 
+type Row = Setting<KafkaOptions, ConfigError>;
+
+#[rustfmt::skip]
+pub(super) static SETTINGS: Table<KafkaOptions, ConfigError> = Table::new(|| vec![
+    Row::new("progress.topic.prefix", progress_prefix(), "__pillion-progress-", field!(progress_topic_prefix),
+        "the prefix of the progress topic's name; stored progress is moved when it changes"),
+    Row::new("max.request.size", bytes().kind(Int).optional(), "", field!(max_request_size),
+        "the maximum size of a Produce request in bytes; on.error applies to a larger row; default: 8 MiB, or one larger row"),
+    Row::new("transaction.timeout.ms", transaction_timeout(), "10000", field!(transaction_timeout),
+        "the time after which the cluster aborts an open transaction"),
+    // The name is Kafka Connect's, because `connections.max.idle.ms` without a prefix is the broker's setting.
+    Row::new("producer.connections.max.idle.ms", idle_time(), "180000", field!(connections_max_idle),
+        "the time after which the connector closes an unused connection to the cluster"),
+]);
+
+/// The length leaves room in a topic's 249 characters for a system id, a database OID and a slot name. A final digit
+/// could not be distinguished from the system id that follows.
+fn progress_prefix() -> Parser<String> {
+    text("1 to 150 characters from a-z A-Z 0-9 . _ -, not ending in a digit")
+        .reporting("1 to 150 characters from a-z A-Z 0-9 . _ -, not ending in a digit, such as pillion-progress-")
+        .matching(|prefix| {
+            is_topic_name(prefix) && prefix.len() <= 150 && !prefix.ends_with(|c: char| c.is_ascii_digit())
+        })
+        .deferred()
+}
+
+fn transaction_timeout() -> Parser<Duration> {
+    within::<u64>(1000, i32::MAX.into()).kind(Int).expecting("1000 or more").reporting("1000 to 2147483647").duration(1)
+}
+
+/// Java clients disable the timeout with -1, and librdkafka with 0.
+fn idle_time() -> Parser<Option<Duration>> {
+    Parser::new(Long, "milliseconds, or -1 for never", |text| if text == "-1" { Some(0) } else { text.parse().ok() })
+        .map(|millis: u64| (millis > 0).then(|| Duration::from_millis(millis)))
+}
+
 impl Default for KafkaOptions {
     fn default() -> KafkaOptions {
-        KafkaOptions {
-            progress_topic_prefix: "__pillion-progress-".to_owned(),
+        SETTINGS.with_defaults(KafkaOptions {
+            progress_topic_prefix: String::new(),
             max_request_size: None,
-            transaction_timeout: Duration::from_secs(10),
-            connections_max_idle: pillion_client::ClientOptions::default().connections_max_idle,
+            transaction_timeout: Duration::ZERO,
+            connections_max_idle: None,
             leadership: None,
-        }
+        })
     }
 }
 
 impl KafkaOptions {
-    /// Sets one option by its dotted name; `None` when it is not one of these.
-    pub(super) fn set(&mut self, name: &str, value: &str) -> Option<Result<(), ConfigError>> {
-        Some(match name {
-            PROGRESS_TOPIC_PREFIX => {
-                value.trim().clone_into(&mut self.progress_topic_prefix);
-                Ok(())
-            }
-            MAX_REQUEST_SIZE => number(MAX_REQUEST_SIZE, value).map(|bytes| self.max_request_size = Some(bytes)),
-            TRANSACTION_TIMEOUT => {
-                number(TRANSACTION_TIMEOUT, value).map(|ms| self.transaction_timeout = Duration::from_millis(ms))
-            }
-            // Java clients disable it with -1, librdkafka with 0.
-            CONNECTIONS_MAX_IDLE => number(CONNECTIONS_MAX_IDLE, if value.trim() == "-1" { "0" } else { value })
-                .map(|ms| self.connections_max_idle = (ms > 0).then(|| Duration::from_millis(ms))),
-            _ => return None,
-        })
-    }
-
-    /// Returns every invalid value.
-    pub(super) fn problems(&self) -> Vec<ConfigError> {
-        let mut problems = Vec::new();
-        let mut require = |holds: bool, name, value: &dyn ToString, reason: &str| {
-            if !holds {
-                problems.push(ConfigError::Value { name, value: value.to_string(), reason: reason.to_owned() });
-            }
-        };
-        // A final digit could not be told apart from the system id that follows.
-        let prefix = &self.progress_topic_prefix;
-        let is_prefix = is_topic_name(prefix)
-            && prefix.len() <= PREFIX_LENGTH_MAX
-            && !prefix.ends_with(|character: char| character.is_ascii_digit());
-        let expected =
-            "expected 1 to 150 characters from a-z A-Z 0-9 . _ -, not ending in a digit, such as pillion-progress-";
-        require(is_prefix, PROGRESS_TOPIC_PREFIX, prefix, expected);
-        if let Some(bytes) = self.max_request_size {
-            require(bytes >= REQUEST_BYTES_MIN, MAX_REQUEST_SIZE, &bytes, "expected 65536 or more");
-        }
-        let timeout = self.transaction_timeout.as_millis();
-        let is_timeout = timeout >= 1000 && i32::try_from(timeout).is_ok();
-        require(is_timeout, TRANSACTION_TIMEOUT, &timeout, "expected 1000 to 2147483647");
-        problems
-    }
-
     /// The topic that holds the progress of `source`.
     pub(crate) fn progress_topic(&self, source: &SourceName) -> String {
         format!("{}{}-{}", self.progress_topic_prefix, source.system_id, source.slot)
@@ -108,22 +94,5 @@ mod tests {
     fn the_default_prefix_names_the_topic_of_earlier_releases() {
         let source = SourceName { system_id: "7".to_owned(), slot: "pillion".to_owned() };
         assert_eq!(KafkaOptions::default().progress_topic(&source), source.progress_topic());
-    }
-
-    #[test]
-    fn invalid_values_are_reported_by_name() {
-        for (name, value) in [
-            (PROGRESS_TOPIC_PREFIX, ""),
-            (PROGRESS_TOPIC_PREFIX, "team1"),
-            (PROGRESS_TOPIC_PREFIX, "a b-"),
-            (MAX_REQUEST_SIZE, "1000"),
-            (TRANSACTION_TIMEOUT, "999"),
-            (TRANSACTION_TIMEOUT, "2147483648"),
-            (CONNECTIONS_MAX_IDLE, "-2"),
-        ] {
-            let mut options = KafkaOptions::default();
-            let problem = options.set(name, value).unwrap().err().or_else(|| options.problems().pop());
-            assert!(problem.is_some_and(|problem| problem.to_string().starts_with(name)), "{name}={value}");
-        }
     }
 }

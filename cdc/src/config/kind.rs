@@ -1,45 +1,46 @@
 //! The two kinds of connector, outbox and tables: the options that only one of them has, and the defaults that differ.
 
-use super::{ConfigError, ConnectorConfig, Delivery, SourceMode};
-use crate::capture::CaptureOptions;
+use super::{ConfigError, ConnectorConfig, Delivery, SETTINGS, SourceMode, source};
+use crate::capture::{CaptureOptions, capture_settings, is_mask};
 use crate::postgres::TableName;
-use crate::router::{OptionError, RouterOptions};
-
-/// The options that only an outbox connector has, apart from the router's.
-const OUTBOX_OPTIONS: [&str; 5] =
-    ["message.prefix", "snapshot", "poll.interval.ms", "polling.column", "polling.transaction.column"];
+use crate::router;
 
 /// The defaults that depend on `capture` and `topic.prefix`.
-pub(super) struct Defaults {
-    pub(super) slot: String,
-    pub(super) publication: String,
-    pub(super) tables: Vec<TableName>,
-    pub(super) dead_letter_topic: String,
+struct Defaults {
+    slot: String,
+    publication: String,
+    tables: Vec<TableName>,
+    dead_letter_topic: String,
 }
 
 impl Defaults {
-    pub(super) fn of(capture: &CaptureOptions) -> Defaults {
-        let (slot, publication, tables, prefix) = if capture.is_enabled() {
-            ("pillion_tables", "pillion_tables", Vec::new(), capture.topic_prefix())
-        } else {
-            let outbox = TableName { schema: "public".to_owned(), name: "outbox".to_owned() };
-            ("pillion", "pillion_outbox", vec![outbox], "outbox")
-        };
-        let dead_letter_topic = format!("{prefix}.dead-letter");
-        Defaults { slot: slot.to_owned(), publication: publication.to_owned(), tables, dead_letter_topic }
+    fn of(capture: &CaptureOptions) -> Defaults {
+        if capture.is_enabled() {
+            let (name, dead_letter_topic) =
+                ("pillion_tables".to_owned(), format!("{}.dead-letter", capture.topic_prefix()));
+            return Defaults { slot: name.clone(), publication: name, tables: Vec::new(), dead_letter_topic };
+        }
+        let default = |name| SETTINGS.find(name).map_or("", |row| row.default).to_owned();
+        Defaults {
+            slot: default("slot.name"),
+            publication: default("publication.name"),
+            tables: default("table.include.list").parse::<TableName>().into_iter().collect(),
+            dead_letter_topic: default("dead.letter.topic"),
+        }
     }
 }
 
 impl ConnectorConfig {
     /// Whether only a connector with `capture=tables` has this option.
     pub fn is_table_option(name: &str) -> bool {
-        name != "capture" && CaptureOptions::default().set(name, "").is_some()
+        name != "capture" && (is_mask(name) || capture_settings().any(|setting| setting.name == name))
     }
 
     /// Whether only a connector with `capture=outbox` has this option.
     pub fn is_outbox_option(name: &str) -> bool {
-        OUTBOX_OPTIONS.contains(&name)
-            || !matches!(RouterOptions::default().set(name, ""), Err(OptionError::Unknown(_)))
+        ["message.prefix", "snapshot", router::OPERATION_NAME].contains(&name)
+            || source::POLLING.find(name).is_some()
+            || router::SETTINGS.find(name).is_some()
     }
 
     /// Sets a capture option, and updates the defaults that depend on it. Returns `None` for any other name.

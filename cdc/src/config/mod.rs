@@ -1,6 +1,5 @@
 //! The connector's configuration, typed; option names are Debezium's and Kafka's where they have one.
 
-use std::num::ParseIntError;
 use std::time::Duration;
 
 use pillion_client::{SecurityConfig, SecurityError};
@@ -8,13 +7,13 @@ use thiserror::Error;
 
 use crate::capture::CaptureOptions;
 use crate::catalog::Source;
-use crate::postgres::quoting::{IDENTIFIER_LENGTH_MAX, is_slot_name};
 use crate::postgres::{Lsn, PostgresUrl, TableName, TableNameError};
-use crate::router::{OptionError, Router, RouterOptions, TopicRouteError, is_topic_name};
+use crate::router::{OptionError, Router, RouterOptions, TopicRouteError};
 use crate::status::Status;
 
 mod kafka;
 mod kind;
+mod rows;
 mod source;
 mod tables;
 #[cfg(test)]
@@ -22,11 +21,10 @@ mod tests;
 mod topic_creation;
 
 pub use kafka::KafkaOptions;
+use rows::SETTINGS;
+pub use rows::{DEFAULT_BOOTSTRAP, connector_settings};
 pub use source::{SnapshotMode, SourceMode, SourceOptions};
 pub use topic_creation::{TopicCreation, TopicCreationError, TopicSettings};
-
-/// Least bytes in flight that let one usual record through at a time.
-const BYTES_IN_FLIGHT_MIN: usize = 64 * 1024;
 
 /// What is promised about a row that was sent when something failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -73,6 +71,9 @@ pub enum OnPartitionsChanged {
 }
 
 /// Everything a connector needs to know. Fields say the option's name, its unit and its default.
+///
+/// This struct gains no fields: a new option is stored in [`CaptureOptions`] if it concerns table capture, and otherwise
+/// in [`KafkaOptions`].
 #[derive(Debug, Clone)]
 pub struct ConnectorConfig {
     /// The database.
@@ -179,36 +180,35 @@ pub enum ConfigError {
 impl ConnectorConfig {
     /// Defaults, for this database and these brokers.
     pub fn new(postgres: PostgresUrl, bootstrap_servers: Vec<String>) -> ConnectorConfig {
-        let capture = CaptureOptions::default();
-        let kind::Defaults { slot, publication, tables, dead_letter_topic } = kind::Defaults::of(&capture);
-        ConnectorConfig {
+        let defaults = SETTINGS.with_defaults(ConnectorConfig {
             postgres,
-            capture,
-            slot,
-            publication,
+            capture: CaptureOptions::default(),
+            slot: String::new(),
+            publication: String::new(),
             source_options: SourceOptions::default(),
-            tables,
-            message_prefix: "outbox".to_owned(),
-            bootstrap_servers,
+            tables: Vec::new(),
+            message_prefix: String::new(),
+            bootstrap_servers: Vec::new(),
             security: SecurityConfig::default(),
-            client_id: "pillion-cdc".to_owned(),
+            client_id: String::new(),
             kafka: KafkaOptions::default(),
             router: RouterOptions::default(),
             topic_creation: TopicCreation::default(),
-            on_partitions_changed: OnPartitionsChanged::Stop,
-            delivery: Delivery::ExactlyOnce,
-            on_error: OnError::Stop,
-            on_failure: OnFailure::Stop,
-            dead_letter_topic,
+            on_partitions_changed: OnPartitionsChanged::default(),
+            delivery: Delivery::default(),
+            on_error: OnError::default(),
+            on_failure: OnFailure::default(),
+            dead_letter_topic: String::new(),
             adopt_slot: false,
             slot_start_lsn: None,
             accept_timeline: false,
             auto_init: false,
-            bytes_in_flight_max: 8 * 1024 * 1024,
-            commit_interval: Duration::from_millis(2),
-            row_bytes_max: 16 * 1024 * 1024,
+            bytes_in_flight_max: 0,
+            commit_interval: Duration::ZERO,
+            row_bytes_max: 0,
             status: Status::default(),
-        }
+        });
+        ConnectorConfig { bootstrap_servers, ..defaults }
     }
 
     /// Sets one option by its dotted name; the router's are those of [`RouterOptions::set`]. The order of the calls
@@ -223,40 +223,21 @@ impl ConnectorConfig {
     }
 
     fn set_option(&mut self, name: &str, value: &str) -> Result<(), ConfigError> {
-        match name {
-            "slot.name" => self.slot = value.to_owned(),
-            "publication.name" => self.publication = value.to_owned(),
-            "table.include.list" => self.tables = tables::parse_list(value)?,
-            "message.prefix" => self.message_prefix = value.to_owned(),
-            "bootstrap.servers" => self.bootstrap_servers = value.split(',').map(|one| one.trim().to_owned()).collect(),
-            "client.id" => self.client_id = value.to_owned(),
-            "on.partitions.changed" => self.on_partitions_changed = on_partitions_changed(value)?,
-            "delivery" => self.delivery = delivery(value)?,
-            "on.error" => self.on_error = on_error(value)?,
-            "on.failure" => self.on_failure = on_failure(value)?,
-            "dead.letter.topic" => self.dead_letter_topic = value.to_owned(),
-            "adopt.slot" => self.adopt_slot = switch("adopt.slot", value)?,
-            "slot.start.lsn" => self.slot_start_lsn = Some(position("slot.start.lsn", value)?),
-            "accept.timeline" => self.accept_timeline = switch("accept.timeline", value)?,
-            "commit.interval.ms" => self.commit_interval = Duration::from_millis(number("commit.interval.ms", value)?),
-            "max.bytes.in.flight" => self.bytes_in_flight_max = number("max.bytes.in.flight", value)?,
-            "max.row.bytes" => self.row_bytes_max = number("max.row.bytes", value)?,
-            _ if TopicCreation::is_key(name) => self.topic_creation.set(name, value)?,
-            _ if SecurityConfig::is_key(name) => self.security.set(name, value)?,
-            _ => {
-                let outcome = self.source_options.set(name, value).or_else(|| self.kafka.set(name, value));
-                if let Some(outcome) = outcome.or_else(|| self.set_capture_option(name, value)) {
-                    return outcome;
-                }
-                return self.router.set(name, value).map_err(|error| match error {
-                    OptionError::Unknown(name) => {
-                        ConfigError::Unknown(CaptureOptions::redacted_key(&name).into_owned())
-                    }
-                    other => ConfigError::Router(other),
-                });
-            }
+        if TopicCreation::is_key(name) {
+            return Ok(self.topic_creation.set(name, value)?);
         }
-        Ok(())
+        if SecurityConfig::is_key(name) {
+            return Ok(self.security.set(name, value)?);
+        }
+        if let Some(row) = SETTINGS.find(name) {
+            return row.set(self, value).map(drop).map_err(|own| own.unwrap_or_else(|| rows::unparsable(row, value)));
+        }
+        self.set_capture_option(name, value).unwrap_or_else(|| {
+            self.router.set(name, value).map_err(|error| match error {
+                OptionError::Unknown(name) => ConfigError::Unknown(CaptureOptions::redacted_key(&name).into_owned()),
+                other => ConfigError::Router(other),
+            })
+        })
     }
 
     /// The prefix of the logical decoding messages that this connector publishes; `None` if it publishes none.
@@ -275,30 +256,17 @@ impl ConnectorConfig {
     /// # Errors
     /// Every problem there is, not only the first.
     pub fn validate(&self) -> Result<(), Vec<ConfigError>> {
-        let mut errors = Vec::new();
+        let mut errors: Vec<_> = SETTINGS.rows().filter_map(|row| rows::problem(row, self)).collect();
         let mut require = |holds: bool, name, value: &dyn ToString, reason: &str| {
             if !holds {
                 errors.push(ConfigError::Value { name, value: value.to_string(), reason: reason.to_owned() });
             }
         };
-        require(is_slot_name(&self.slot), "slot.name", &self.slot, "expected 1 to 63 characters from a-z 0-9 _");
-        let publication = &self.publication;
-        let is_name = (1..=IDENTIFIER_LENGTH_MAX).contains(&publication.len()) && !publication.contains('\0');
-        require(is_name, "publication.name", publication, "expected 1 to 63 bytes");
         let expected = match self.capture.is_enabled() {
             true => "capture=tables has no default; name the tables with --table or table.include.list",
             false => "expected at least one outbox table",
         };
         require(!self.tables.is_empty(), "table.include.list", &"", expected);
-        let servers = &self.bootstrap_servers;
-        let are_named = !servers.is_empty() && servers.iter().all(|server| !server.is_empty());
-        require(are_named, "bootstrap.servers", &servers.join(","), "expected a comma-separated list of host:port");
-        require(
-            is_topic_name(&self.dead_letter_topic),
-            "dead.letter.topic",
-            &self.dead_letter_topic,
-            "expected 1 to 249 characters from a-z A-Z 0-9 . _ -",
-        );
         if let Some(start) = self.slot_start_lsn {
             // Without a progress record nothing would say that it was needed once only.
             let is_exact = self.delivery == Delivery::ExactlyOnce;
@@ -312,96 +280,13 @@ impl ConnectorConfig {
                 "cannot be combined with source.mode=polling or snapshot=initial",
             );
         }
-        let interval = self.commit_interval.as_millis();
-        require(interval <= 10, "commit.interval.ms", &interval.to_string(), "expected 0 to 10");
-        let in_flight = self.bytes_in_flight_max;
-        require(in_flight >= BYTES_IN_FLIGHT_MIN, "max.bytes.in.flight", &in_flight, "expected 65536 or more");
-        let row = self.row_bytes_max;
-        require((1024..=1 << 30).contains(&row), "max.row.bytes", &row, "expected 1024 to 1073741824");
         errors.extend(self.topic_creation.validate().err().into_iter().flatten().map(ConfigError::from));
         errors.extend(self.security.validate().err().into_iter().flatten().map(ConfigError::from));
-        errors.extend(self.source_options.problems(self.delivery));
-        errors.extend(self.kafka.problems());
+        errors.extend(self.source_options.problem(self.delivery));
         errors.extend(self.kind_problems());
         if let Err(error) = Router::new(self.router.clone()) {
             errors.push(error.into());
         }
         if errors.is_empty() { Ok(()) } else { Err(errors) }
-    }
-}
-
-fn number<N: std::str::FromStr<Err = ParseIntError>>(name: &'static str, value: &str) -> Result<N, ConfigError> {
-    value.trim().parse().map_err(|error: ParseIntError| ConfigError::Value {
-        name,
-        value: value.to_owned(),
-        reason: error.to_string(),
-    })
-}
-
-fn switch(name: &'static str, value: &str) -> Result<bool, ConfigError> {
-    value.trim().parse().map_err(|_| ConfigError::Value {
-        name,
-        value: value.to_owned(),
-        reason: "expected true or false".to_owned(),
-    })
-}
-
-/// As Postgres prints it, or as the number of bytes that Debezium writes.
-fn position(name: &'static str, value: &str) -> Result<Lsn, ConfigError> {
-    let value = value.trim();
-    let parsed = value.parse().map(Lsn::new).ok().or_else(|| value.parse().ok());
-    parsed.ok_or_else(|| ConfigError::Value {
-        name,
-        value: value.to_owned(),
-        reason: "expected a WAL position, such as 0/DA6B708 or 229029640".to_owned(),
-    })
-}
-
-fn delivery(value: &str) -> Result<Delivery, ConfigError> {
-    match value {
-        "at-least-once" => Ok(Delivery::AtLeastOnce),
-        "exactly-once" => Ok(Delivery::ExactlyOnce),
-        _ => Err(ConfigError::Value {
-            name: "delivery",
-            value: value.to_owned(),
-            reason: "expected exactly-once or at-least-once".to_owned(),
-        }),
-    }
-}
-
-fn on_partitions_changed(value: &str) -> Result<OnPartitionsChanged, ConfigError> {
-    match value {
-        "stop" => Ok(OnPartitionsChanged::Stop),
-        "allow" => Ok(OnPartitionsChanged::Allow),
-        _ => Err(ConfigError::Value {
-            name: "on.partitions.changed",
-            value: value.to_owned(),
-            reason: "expected stop or allow".to_owned(),
-        }),
-    }
-}
-
-fn on_error(value: &str) -> Result<OnError, ConfigError> {
-    match value {
-        "stop" => Ok(OnError::Stop),
-        "skip" => Ok(OnError::Skip),
-        "dead-letter" => Ok(OnError::DeadLetter),
-        _ => Err(ConfigError::Value {
-            name: "on.error",
-            value: value.to_owned(),
-            reason: "expected stop, skip or dead-letter".to_owned(),
-        }),
-    }
-}
-
-fn on_failure(value: &str) -> Result<OnFailure, ConfigError> {
-    match value {
-        "stop" => Ok(OnFailure::Stop),
-        "pause" => Ok(OnFailure::Pause),
-        _ => Err(ConfigError::Value {
-            name: "on.failure",
-            value: value.to_owned(),
-            reason: "expected stop or pause".to_owned(),
-        }),
     }
 }

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use super::{ConfigError, Delivery, number};
-use crate::postgres::quoting::IDENTIFIER_LENGTH_MAX;
+use pillion_settings::{Parser, Setting, Table, choice, field};
+
+use super::rows::{identifier, within};
+use super::{ConfigError, Delivery};
 
 /// `source.mode`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -26,6 +28,8 @@ pub enum SnapshotMode {
 }
 
 /// Options of the source. Fields say the option's name, its unit and its default.
+///
+/// This struct gains no fields: a new option is stored in [`KafkaOptions`](crate::KafkaOptions).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SourceOptions {
     /// `source.mode`: `replication` (default) or `polling`.
@@ -45,94 +49,53 @@ pub struct SourceOptions {
     pub polling_transaction_column: Option<String>,
 }
 
+type Row = Setting<SourceOptions, ConfigError>;
+
+#[rustfmt::skip]
+pub(super) static MODES: Table<SourceOptions, ConfigError> = Table::new(|| vec![
+    Row::new("source.mode", choice(&[("replication", SourceMode::Replication), ("polling", SourceMode::Polling)]),
+        "replication", field!(mode),
+        "the way rows are read: from the WAL by logical replication, or by polling with SELECT"),
+    Row::new("snapshot", choice(&[("never", SnapshotMode::Never), ("initial", SnapshotMode::Initial)]),
+        "never", field!(snapshot), "whether to publish the outbox rows that already exist at the first start"),
+]);
+
+#[rustfmt::skip]
+pub(super) static POLLING: Table<SourceOptions, ConfigError> = Table::new(|| vec![
+    Row::new("poll.interval.ms", within::<u64>(1, 3_600_000).duration(1), "500", field!(poll_interval),
+        "the time between two polls with source.mode=polling"),
+    Row::new("polling.column", column(), "", field!(polling_column),
+        "the column that orders the rows found by one poll; default: the event's timestamp or id"),
+    Row::new("polling.transaction.column", column(), "", field!(polling_transaction_column),
+        "an indexed xid8 column that lets a poll read only new rows"),
+]);
+
+fn column() -> Parser<Option<String>> {
+    identifier("a column name").reporting("a column name of 1 to 63 bytes").optional()
+}
+
 impl Default for SourceOptions {
     fn default() -> SourceOptions {
-        SourceOptions {
+        MODES.with_defaults(POLLING.with_defaults(SourceOptions {
             mode: SourceMode::default(),
             snapshot: SnapshotMode::default(),
-            poll_interval: Duration::from_millis(500),
+            poll_interval: Duration::ZERO,
             polling_column: None,
             polling_transaction_column: None,
-        }
+        }))
     }
 }
 
 impl SourceOptions {
-    /// Sets one option by its dotted name; `None` when it is not one of these.
-    pub(super) fn set(&mut self, name: &str, value: &str) -> Option<Result<(), ConfigError>> {
-        let value = value.trim();
-        Some(match name {
-            "source.mode" => one_of(
-                ("source.mode", value),
-                [("replication", SourceMode::Replication), ("polling", SourceMode::Polling)],
-                &mut self.mode,
-            ),
-            "snapshot" => one_of(
-                ("snapshot", value),
-                [("never", SnapshotMode::Never), ("initial", SnapshotMode::Initial)],
-                &mut self.snapshot,
-            ),
-            "poll.interval.ms" => {
-                number("poll.interval.ms", value).map(|ms| self.poll_interval = Duration::from_millis(ms))
-            }
-            "polling.column" => {
-                self.polling_column = Some(value.to_owned());
-                Ok(())
-            }
-            "polling.transaction.column" => {
-                self.polling_transaction_column = Some(value.to_owned());
-                Ok(())
-            }
+    /// The conflict between `delivery` and a mode that needs the progress record.
+    pub(super) fn problem(&self, delivery: Delivery) -> Option<ConfigError> {
+        let mode = match (self.mode, self.snapshot) {
+            (SourceMode::Polling, _) => "source.mode=polling",
+            (_, SnapshotMode::Initial) => "snapshot=initial",
             _ => return None,
-        })
-    }
-
-    /// Every problem there is.
-    pub(super) fn problems(&self, delivery: Delivery) -> Vec<ConfigError> {
-        let mut problems = Vec::new();
-        let mut require = |holds: bool, name, value: &str, reason: &str| {
-            if !holds {
-                problems.push(ConfigError::Value { name, value: value.to_owned(), reason: reason.to_owned() });
-            }
         };
-        let interval = self.poll_interval;
-        let is_sensible = (Duration::from_millis(1)..=Duration::from_secs(3600)).contains(&interval);
-        require(is_sensible, "poll.interval.ms", &interval.as_millis().to_string(), "expected 1 to 3600000");
-        let needs_progress = if self.mode == SourceMode::Polling {
-            Some("source.mode=polling")
-        } else {
-            (self.snapshot == SnapshotMode::Initial).then_some("snapshot=initial")
-        };
-        if let Some(what) = needs_progress {
-            let reason = format!("{what} needs the progress record, which only delivery=exactly-once writes");
-            require(delivery == Delivery::ExactlyOnce, "delivery", "at-least-once", &reason);
-        }
-        let columns = [
-            ("polling.column", &self.polling_column),
-            ("polling.transaction.column", &self.polling_transaction_column),
-        ];
-        for (name, column) in columns {
-            let Some(column) = column else { continue };
-            let is_name = (1..=IDENTIFIER_LENGTH_MAX).contains(&column.len()) && !column.contains('\0');
-            require(is_name, name, column, "expected a column name of 1 to 63 bytes");
-        }
-        problems
-    }
-}
-
-fn one_of<T: Copy>(
-    (name, value): (&'static str, &str),
-    known: [(&str, T); 2],
-    place: &mut T,
-) -> Result<(), ConfigError> {
-    match known.iter().find(|(text, _)| *text == value) {
-        Some((_, known)) => {
-            *place = *known;
-            Ok(())
-        }
-        None => {
-            let reason = format!("expected {} or {}", known[0].0, known[1].0);
-            Err(ConfigError::Value { name, value: value.to_owned(), reason })
-        }
+        let reason = format!("{mode} needs the progress record, which only delivery=exactly-once writes");
+        let problem = ConfigError::Value { name: "delivery", value: "at-least-once".to_owned(), reason };
+        (delivery != Delivery::ExactlyOnce).then_some(problem)
     }
 }

@@ -37,6 +37,7 @@ pub use error::RouteError;
 pub use event::{Header, OutboxEvent};
 pub use layout::{LayoutError, TableLayout};
 pub use options::{InvalidOperation, JsonNull, OptionError, RouterOptions};
+pub(crate) use options::{OPERATION_NAME, SETTINGS, set_option};
 pub use placement::{Placement, PlacementError, Target};
 pub(crate) use topic::is_legal as is_topic_name;
 pub use topic::{TopicRouteError, matches_whole};

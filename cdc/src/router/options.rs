@@ -1,5 +1,6 @@
 //! The router's options under Debezium's names, typed.
 
+use pillion_settings::{Kind, Parser, Setting, Table, choice, exact_boolean, field, text};
 use thiserror::Error;
 
 use super::placement::{Placement, PlacementError, Target};
@@ -31,6 +32,8 @@ pub enum JsonNull {
 }
 
 /// Which columns mean what, and how topics are named. The defaults are Debezium's but for `additional`.
+///
+/// This struct gains no fields: a new option is stored in [`KafkaOptions`](crate::KafkaOptions).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RouterOptions {
     /// `table.field.event.id`: the event's unique id, sent as header `id`. Default `id`.
@@ -100,31 +103,88 @@ pub enum OptionError {
     },
 }
 
+/// Debezium's default `route.topic.regex`.
+pub(super) const DEFAULT_TOPIC_REGEX: &str = "(?<routedByValue>.*)";
+/// An option of Debezium's that is refused, because spans are named by OpenTelemetry's conventions.
+pub(crate) const OPERATION_NAME: &str = "tracing.operation.name";
+
+type Action = InvalidOperation;
+type Row = Setting<RouterOptions, OptionError>;
+
+#[rustfmt::skip]
+pub(crate) static SETTINGS: Table<RouterOptions, OptionError> = Table::new(|| vec![
+    Row::new("table.field.event.id", column(), "id", field!(event_id),
+        "the column with the event id, sent as the header id"),
+    Row::new("table.field.event.key", column(), "aggregateid", field!(event_key), "the column with the record key"),
+    Row::new("table.field.event.type", column(), "type", field!(event_type),
+        "the column with the event type, sent as the header type"),
+    Row::new("table.field.event.payload", column(), "payload", field!(event_payload),
+        "the column with the record value"),
+    Row::new("table.field.event.timestamp", column().optional(), "", field!(event_timestamp),
+        "the column with the record timestamp; default: the commit time"),
+    Row::new("table.field.event.schema.version", column().optional(), "", field!(schema_version),
+        "the column with the schema version; it must exist, but has no effect because values have no schema"),
+    Row::custom("table.fields.additional.placement", text("column:header|envelope|partition[:alias]").kind(Kind::List).verbatim(),
+        "", |options, _, list| Ok(Placement::parse_list(&list).map(|list| options.additional = Some(list))?),
+        "additional columns to send with the payload; default: the event type as the header type"),
+    Row::new("table.fields.additional.error.on.missing", switch(), "true", field!(additional_error_on_missing),
+        "the older name of table.field.additional.missing"),
+    Row::new("route.by.field", column(), "aggregatetype", field!(route_by), "the column whose value selects the topic"),
+    Row::new("route.topic.regex", text("a regular expression").verbatim(), DEFAULT_TOPIC_REGEX, field!(topic_regex),
+        "the pattern that must match the whole route.by.field value; a value that does not match is used as the topic name"),
+    Row::new("route.topic.replacement", text("text with $1 or ${name}").verbatim(),
+        "outbox.event.${routedByValue}", field!(topic_replacement), "the template for the topic name"),
+    Row::new("table.field.additional.missing", choice(&[("error", true), ("ignore", false)]).verbatim(),
+        "error", field!(additional_error_on_missing),
+        "the action when a column in table.fields.additional.placement is missing"),
+    Row::new("route.tombstone.on.empty.payload", switch(), "false", field!(tombstone_on_empty_payload),
+        "whether an empty payload becomes a null value"),
+    Row::new("table.op.invalid.behavior", choice(&[("warn", Action::Warn), ("error", Action::Error), ("fatal", Action::Fatal)]).verbatim(),
+        "warn", field!(invalid_operation), "the action when an outbox row is updated"),
+    Row::new("tracing.span.context.field", column(), "tracingspancontext", field!(span_context),
+        "the column with the trace context; the table does not need to have it"),
+    Row::custom("tracing.with.context.field.only", switch().expecting("true").reporting("true or false"),
+        "true", |_, name, is_on| if is_on { Ok(()) } else { Err(unsupported(name, "false")) },
+        "whether only rows with a trace context are traced; always true"),
+    Row::new("table.expand.json.payload", switch(), "false", field!(expand_json_payload),
+        "whether to send the payload as Debezium's JsonConverter writes it, instead of the column's text"),
+    Row::new("table.json.payload.null.behavior", choice(&[("ignore", JsonNull::Ignore), ("optional_bytes", JsonNull::OptionalBytes)]).verbatim(),
+        "ignore", field!(json_null), "the handling of null values in an expanded payload"),
+]);
+
+/// Sets an option of the router or of table capture.
+pub(crate) fn set_option<C>(
+    row: &'static Setting<C, OptionError>,
+    options: &mut C,
+    value: &str,
+) -> Result<(), OptionError> {
+    let invalid =
+        || OptionError::Value { name: row.name.to_owned(), value: value.to_owned(), expected: row.reported() };
+    row.set(options, value).map(drop).map_err(|own| own.unwrap_or_else(invalid))
+}
+
 impl Default for RouterOptions {
     fn default() -> RouterOptions {
-        RouterOptions {
-            event_id: "id".to_owned(),
-            event_key: "aggregateid".to_owned(),
-            event_type: "type".to_owned(),
-            event_payload: "payload".to_owned(),
+        SETTINGS.with_defaults(RouterOptions {
+            event_id: String::new(),
+            event_key: String::new(),
+            event_type: String::new(),
+            event_payload: String::new(),
             event_timestamp: None,
             schema_version: None,
             additional: None,
-            additional_error_on_missing: true,
-            route_by: "aggregatetype".to_owned(),
-            topic_regex: DEFAULT_TOPIC_REGEX.to_owned(),
-            topic_replacement: "outbox.event.${routedByValue}".to_owned(),
+            additional_error_on_missing: false,
+            route_by: String::new(),
+            topic_regex: String::new(),
+            topic_replacement: String::new(),
             expand_json_payload: false,
-            json_null: JsonNull::Ignore,
+            json_null: JsonNull::default(),
             tombstone_on_empty_payload: false,
-            invalid_operation: InvalidOperation::Warn,
-            span_context: "tracingspancontext".to_owned(),
-        }
+            invalid_operation: InvalidOperation::default(),
+            span_context: String::new(),
+        })
     }
 }
-
-/// Debezium's default `route.topic.regex`.
-pub(super) const DEFAULT_TOPIC_REGEX: &str = "(?<routedByValue>.*)";
 
 impl RouterOptions {
     /// Sets one option by Debezium's name.
@@ -132,51 +192,11 @@ impl RouterOptions {
     /// # Errors
     /// [`OptionError`] when the name is unknown, the value impossible, or the option not supported.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), OptionError> {
-        match name {
-            "table.field.event.id" => self.event_id = column(name, value)?,
-            "table.field.event.key" => self.event_key = column(name, value)?,
-            "table.field.event.type" => self.event_type = column(name, value)?,
-            "table.field.event.payload" => self.event_payload = column(name, value)?,
-            "table.field.event.timestamp" => self.event_timestamp = Some(column(name, value)?),
-            "table.field.event.schema.version" => self.schema_version = Some(column(name, value)?),
-            "table.fields.additional.placement" => self.additional = Some(Placement::parse_list(value)?),
-            "table.field.additional.missing" => {
-                self.additional_error_on_missing = choice(name, value, "error or ignore", |value| match value {
-                    "error" => Some(true),
-                    "ignore" => Some(false),
-                    _ => None,
-                })?;
-            }
-            "table.fields.additional.error.on.missing" => self.additional_error_on_missing = switch(name, value)?,
-            "route.by.field" => self.route_by = column(name, value)?,
-            "route.topic.regex" => self.topic_regex = value.to_owned(),
-            "route.topic.replacement" => self.topic_replacement = value.to_owned(),
-            "route.tombstone.on.empty.payload" => self.tombstone_on_empty_payload = switch(name, value)?,
-            "table.op.invalid.behavior" => {
-                self.invalid_operation = choice(name, value, "warn, error or fatal", |value| match value {
-                    "warn" => Some(InvalidOperation::Warn),
-                    "error" => Some(InvalidOperation::Error),
-                    "fatal" => Some(InvalidOperation::Fatal),
-                    _ => None,
-                })?;
-            }
-            "tracing.span.context.field" => self.span_context = column(name, value)?,
-            "table.expand.json.payload" => self.expand_json_payload = switch(name, value)?,
-            "table.json.payload.null.behavior" => {
-                self.json_null = choice(name, value, "ignore or optional_bytes", |value| match value {
-                    "ignore" => Some(JsonNull::Ignore),
-                    "optional_bytes" => Some(JsonNull::OptionalBytes),
-                    _ => None,
-                })?;
-            }
-            // A row without a context never starts a trace here, which is Debezium's default.
-            "tracing.with.context.field.only" if !switch(name, value)? => return Err(unsupported(name, value)),
-            "tracing.with.context.field.only" => {}
-            // Spans are named by OpenTelemetry's conventions.
-            "tracing.operation.name" => return Err(unsupported(name, value)),
-            _ => return Err(OptionError::Unknown(name.to_owned())),
+        if name == OPERATION_NAME {
+            return Err(unsupported(name, value));
         }
-        Ok(())
+        let row = SETTINGS.find(name).ok_or_else(|| OptionError::Unknown(name.to_owned()))?;
+        set_option(row, self, value)
     }
 
     /// The placements in force: those asked for, or the event type as header `type`.
@@ -187,25 +207,12 @@ impl RouterOptions {
     }
 }
 
-fn column(name: &str, value: &str) -> Result<String, OptionError> {
-    match value {
-        "" => Err(OptionError::Value { name: name.to_owned(), value: String::new(), expected: "a column name" }),
-        column => Ok(column.to_owned()),
-    }
+fn column() -> Parser<String> {
+    text("a column name").verbatim().matching(|name| !name.is_empty())
 }
 
-fn switch(name: &str, value: &str) -> Result<bool, OptionError> {
-    choice(name, value, "true or false", |value| value.parse().ok())
-}
-
-fn choice<C>(
-    name: &str,
-    value: &str,
-    expected: &'static str,
-    read: impl FnOnce(&str) -> Option<C>,
-) -> Result<C, OptionError> {
-    let wrong = || OptionError::Value { name: name.to_owned(), value: value.to_owned(), expected };
-    read(value).ok_or_else(wrong)
+fn switch() -> Parser<bool> {
+    exact_boolean().verbatim()
 }
 
 fn unsupported(name: &str, value: &str) -> OptionError {

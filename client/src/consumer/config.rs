@@ -29,6 +29,9 @@ impl IsolationLevel {
 }
 
 /// A consumer's settings, named as Kafka's own.
+///
+/// This struct gains no fields: a new option goes into [`ClientOptions`](crate::ClientOptions), or into
+/// [`ConsumerLimits`] if it limits memory.
 #[derive(Debug, Clone)]
 pub struct ConsumerConfig {
     /// How long a broker may hold a fetch that finds nothing. 500 ms.

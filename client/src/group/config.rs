@@ -31,6 +31,8 @@ pub enum GroupProtocol {
 }
 
 /// A group consumer's settings, named as Kafka's own.
+///
+/// This struct gains no fields: a new option goes into [`ClientOptions`](crate::ClientOptions).
 #[derive(Debug, Clone)]
 pub struct GroupConfig {
     /// The group's name.

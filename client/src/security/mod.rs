@@ -8,40 +8,25 @@
 mod error;
 mod jaas;
 mod oauth;
+mod rows;
 mod scram;
-mod secret;
 mod tls;
 
 use std::sync::Arc;
 
+use pillion_settings::masking::HIDDEN;
 use pillion_tls::{KeyStore, Source, TrustStore};
 
 pub use error::{CertificateError, SecurityError};
 pub(crate) use oauth::{MECHANISM as OAUTHBEARER, TokenError, Tokens};
+pub(crate) use pillion_settings::masking::Secret;
+pub use rows::security_settings;
 pub use scram::ScramError;
 pub(crate) use scram::{Exchange, Hash};
-pub(crate) use secret::Secret;
 pub(crate) use tls::TlsSettings;
 
-use jaas::Login;
 use oauth::OAuthConfig;
-
-/// The keys beyond [`SecurityConfig::KEYS`], whose length is part of its type.
-const FURTHER_KEYS: [&str; 13] = [
-    "ssl.key.password",
-    "ssl.keystore.password",
-    "ssl.truststore.password",
-    "sasl.oauthbearer.method",
-    "sasl.oauthbearer.token.endpoint.url",
-    "sasl.oauthbearer.client.id",
-    "sasl.oauthbearer.client.secret",
-    "sasl.oauthbearer.client.credentials.client.id",
-    "sasl.oauthbearer.client.credentials.client.secret",
-    "sasl.oauthbearer.scope",
-    "sasl.oauthbearer.extensions",
-    "sasl.oauthbearer.token.command",
-    "https.ca.location",
-];
+use rows::SETTINGS;
 
 /// `security.protocol`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -118,6 +103,8 @@ impl Mechanism {
 }
 
 /// A client's security, set key by key. Files are read when a client connects.
+///
+/// A new TLS or SASL option is a private field of this struct, with a key for [`SecurityConfig::set`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SecurityConfig {
     protocol: SecurityProtocol,
@@ -138,7 +125,7 @@ pub struct SecurityConfig {
 
 impl Default for SecurityConfig {
     fn default() -> Self {
-        Self {
+        SETTINGS.with_defaults(Self {
             protocol: SecurityProtocol::default(),
             mechanism: None,
             username: None,
@@ -150,8 +137,8 @@ impl Default for SecurityConfig {
             key_password: None,
             key_store_password: None,
             trust_store_password: None,
-            verifies_host_name: true,
-        }
+            verifies_host_name: false,
+        })
     }
 }
 
@@ -182,21 +169,19 @@ impl SecurityConfig {
 
     /// Every key: Kafka's, and librdkafka's where the two differ.
     pub fn keys() -> impl Iterator<Item = &'static str> {
-        Self::KEYS.into_iter().chain(FURTHER_KEYS)
+        SETTINGS.rows().map(|row| row.name)
     }
 
     /// Whether `key` is one of [`SecurityConfig::keys`].
     #[must_use]
     pub fn is_key(key: &str) -> bool {
-        Self::keys().any(|known| known == key)
+        SETTINGS.find(key).is_some()
     }
 
     /// Whether a key's value must not be shown.
     #[must_use]
     pub fn is_secret(key: &str) -> bool {
-        let is_password = Self::is_key(key) && (key.ends_with(".password") || key.ends_with(".secret"));
-        is_password
-            || matches!(key, "sasl.jaas.config" | "ssl.key.pem" | "ssl.keystore.key" | "sasl.oauthbearer.token.command")
+        SETTINGS.find(key).is_some_and(|row| row.is_secret())
     }
 
     /// Sets one of [`SecurityConfig::keys`].
@@ -204,43 +189,10 @@ impl SecurityConfig {
     /// # Errors
     /// [`SecurityError`] when the key is unknown or the value impossible.
     pub fn set(&mut self, key: &str, value: &str) -> Result<(), SecurityError> {
-        let Some(key) = Self::keys().find(|known| *known == key) else {
-            return Err(SecurityError::Unknown(key.to_owned()));
-        };
-        let file = || Some(Source::file(key, value));
-        let text = || Some(Source::inline(key, value));
-        let secret = || (!value.is_empty()).then(|| Secret::new(value));
-        match key {
-            "security.protocol" => self.protocol = protocol(value)?,
-            "sasl.mechanism" | "sasl.mechanisms" => self.mechanism = Some(mechanism(key, value)?),
-            "sasl.username" => self.username = Some(value.to_owned()),
-            "sasl.password" => self.password = Some(Secret::new(value)),
-            "sasl.jaas.config" => match jaas::parse(value)? {
-                Login::Password { username, password } => {
-                    (self.username, self.password) = (Some(username), Some(Secret::new(&password)));
-                }
-                Login::OAuth(options) => self.oauth.set_jaas_options(options)?,
-            },
-            "ssl.ca.location" | "ssl.truststore.location" => self.authorities = file(),
-            "ssl.ca.pem" | "ssl.truststore.certificates" => self.authorities = text(),
-            "ssl.certificate.location" => self.certificate = file(),
-            "ssl.certificate.pem" | "ssl.keystore.certificate.chain" => self.certificate = text(),
-            "ssl.key.location" => self.key = file(),
-            "ssl.key.pem" | "ssl.keystore.key" => self.key = text(),
-            "ssl.keystore.location" => (self.certificate, self.key) = (file(), file()),
-            "ssl.endpoint.identification.algorithm" => self.verifies_host_name = verifies_host_name(value)?,
-            "ssl.key.password" => self.key_password = secret(),
-            "ssl.keystore.password" => self.key_store_password = secret(),
-            "ssl.truststore.password" => self.trust_store_password = secret(),
-            // The format is detected from the content. Java also reads PKCS#12 files under the type JKS.
-            "ssl.keystore.type" | "ssl.truststore.type" => {
-                if !["PEM", "PKCS12", "JKS"].iter().any(|known| known.eq_ignore_ascii_case(value)) {
-                    return Err(SecurityError::Value { key, value: value.to_owned(), expected: "PEM or PKCS12" });
-                }
-            }
-            _ => self.oauth.set(key, value)?,
-        }
-        Ok(())
+        let row = SETTINGS.find(key).ok_or_else(|| SecurityError::Unknown(key.to_owned()))?;
+        let shown = if row.is_secret() { HIDDEN } else { value };
+        let invalid = || SecurityError::Value { key: row.name, value: shown.to_owned(), expected: row.reported() };
+        row.set(self, value).map(drop).map_err(|own| own.unwrap_or_else(invalid))
     }
 
     /// The same TLS settings with another user's name and password. SASL is turned on if it was off.
@@ -402,40 +354,6 @@ pub(crate) struct Password {
     pub(crate) mechanism: SaslMechanism,
     pub(crate) username: String,
     pub(crate) password: Secret,
-}
-
-fn protocol(value: &str) -> Result<SecurityProtocol, SecurityError> {
-    use SecurityProtocol::{Plaintext, SaslPlaintext, SaslSsl, Ssl};
-    let known = [Plaintext, Ssl, SaslPlaintext, SaslSsl];
-    known.into_iter().find(|known| known.name().eq_ignore_ascii_case(value)).ok_or_else(|| SecurityError::Value {
-        key: "security.protocol",
-        value: value.to_owned(),
-        expected: "PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL",
-    })
-}
-
-fn mechanism(key: &'static str, value: &str) -> Result<Mechanism, SecurityError> {
-    use SaslMechanism::{Plain, ScramSha256, ScramSha512};
-    let expected = match value.eq_ignore_ascii_case("AWS_MSK_IAM") {
-        true => "OAUTHBEARER, with an MSK IAM signer as sasl.oauthbearer.token.command",
-        false => "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER",
-    };
-    let mut known =
-        [Plain, ScramSha256, ScramSha512].map(Mechanism::Password).into_iter().chain([Mechanism::OAuthBearer]);
-    let found = known.find(|known| known.name().eq_ignore_ascii_case(value));
-    found.ok_or_else(|| SecurityError::Value { key, value: value.to_owned(), expected })
-}
-
-fn verifies_host_name(value: &str) -> Result<bool, SecurityError> {
-    match value.to_ascii_lowercase().as_str() {
-        "https" => Ok(true),
-        "" | "none" => Ok(false),
-        _ => Err(SecurityError::Value {
-            key: "ssl.endpoint.identification.algorithm",
-            value: value.to_owned(),
-            expected: "https, or none to skip host name verification",
-        }),
-    }
 }
 
 #[cfg(test)]

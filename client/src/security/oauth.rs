@@ -6,12 +6,15 @@ mod token;
 
 use std::collections::BTreeMap;
 
+use pillion_settings::masking::HIDDEN;
+use pillion_settings::{Parser, Setting, Table, choice_in_any_case, field, password, text};
 use pillion_tls::{Source, TrustStore};
 
 pub(crate) use cache::Tokens;
 pub(crate) use source::TokenError;
 
 use self::source::{Endpoint, TokenSource};
+use super::rows::STORE_FILE;
 use super::{CertificateError, Secret, SecurityError, jaas, tls};
 
 pub(crate) const MECHANISM: &str = "OAUTHBEARER";
@@ -20,7 +23,6 @@ const URL: &str = "sasl.oauthbearer.token.endpoint.url";
 const COMMAND: &str = "sasl.oauthbearer.token.command";
 const CLIENT_ID: &str = "sasl.oauthbearer.client.id";
 const CLIENT_SECRET: &str = "sasl.oauthbearer.client.secret";
-const EXTENSIONS: &str = "sasl.oauthbearer.extensions";
 const CA_LOCATION: &str = "https.ca.location";
 
 /// How tokens are obtained, and the extensions that are sent with them.
@@ -37,36 +39,47 @@ pub(super) struct OAuthConfig {
     authorities_password: Option<Secret>,
 }
 
-impl OAuthConfig {
-    /// Sets `https.ca.location` or one of the `sasl.oauthbearer.*` keys. An empty value removes the setting.
-    pub(super) fn set(&mut self, key: &'static str, value: &str) -> Result<(), SecurityError> {
-        let given = Some(value.trim()).filter(|value| !value.is_empty());
-        match key {
-            URL => self.url = given.map(url).transpose()?,
-            COMMAND => self.command = given.map(command).transpose()?,
-            CLIENT_ID | "sasl.oauthbearer.client.credentials.client.id" => self.client_id = given.map(str::to_owned),
-            CLIENT_SECRET | "sasl.oauthbearer.client.credentials.client.secret" => {
-                self.client_secret = given.map(Secret::new);
-            }
-            "sasl.oauthbearer.scope" => self.scope = given.map(str::to_owned),
-            EXTENSIONS => {
-                let pairs = value.split(',').filter(|pair| !pair.trim().is_empty());
-                let expected = "NAME=VALUE pairs separated by commas, with only letters in a name";
-                let pairs = pairs.map(|pair| pair.split_once('=').and_then(|(name, value)| extension(name, value)));
-                self.extensions = pairs.collect::<Option<_>>().ok_or_else(|| invalid(key, expected))?;
-            }
-            CA_LOCATION => self.authorities = given.map(|path| Source::file(key, path)),
-            // The other settings already say where tokens come from.
-            "sasl.oauthbearer.method" => {
-                if given.is_some_and(|method| !["oidc", "default"].contains(&method.to_ascii_lowercase().as_str())) {
-                    return Err(SecurityError::Value { key, value: value.to_owned(), expected: "oidc or default" });
-                }
-            }
-            _ => return Err(SecurityError::Unknown(key.to_owned())),
-        }
-        Ok(())
-    }
+type Row = Setting<OAuthConfig, SecurityError>;
 
+/// An empty value removes a setting.
+#[rustfmt::skip]
+pub(super) static SETTINGS: Table<OAuthConfig, SecurityError> = Table::new(|| vec![
+    Row::checked("sasl.oauthbearer.method", choice_in_any_case(&[("oidc", ()), ("default", ())]).or_none(""), "",
+        "librdkafka's choice of token source; it has no effect"),
+    Row::custom(URL, text("an https://, http:// or file:/// URL").or_none(""),
+        "", |config, _, text| text.as_deref().map(url).transpose().map(|url| config.url = url),
+        "the OAuth token endpoint for the client credentials grant, or a file that holds a token"),
+    Row::new(CLIENT_ID, text("an id").or_none(""), "", field!(client_id), "the OAuth client id"),
+    Row::new(CLIENT_SECRET, secret(), "", field!(client_secret), "the OAuth client secret"),
+    Row::new("sasl.oauthbearer.client.credentials.client.id", text("an id").or_none(""), "", field!(client_id),
+        "Java's name for sasl.oauthbearer.client.id"),
+    Row::new("sasl.oauthbearer.client.credentials.client.secret", secret(), "", field!(client_secret),
+        "Java's name for sasl.oauthbearer.client.secret"),
+    Row::new("sasl.oauthbearer.scope", text("scopes separated by spaces").or_none(""), "", field!(scope),
+        "the scope that is requested for a token"),
+    Row::custom("sasl.oauthbearer.extensions", text("NAME=VALUE pairs separated by commas"), "", set_extensions,
+        "SASL extensions, such as Confluent Cloud's logicalCluster and identityPoolId"),
+    Row::custom(COMMAND, password("a program and its arguments").or_none(""),
+        "", |config, _, text| text.as_deref().map(command).transpose().map(|words| config.command = words),
+        "a command that prints a token, such as an Amazon MSK IAM signer; it runs without a shell and takes precedence over the token endpoint"),
+    Row::new(CA_LOCATION, text(STORE_FILE).map(|path| Source::file(CA_LOCATION, path)).or_none(""),
+        "", field!(authorities),
+        "the CA certificates used to verify the token endpoint; default: the system's CA certificates"),
+]);
+
+fn secret() -> Parser<Option<Secret>> {
+    password("a secret").map(|text| Secret::new(&text)).or_none("")
+}
+
+fn set_extensions(config: &mut OAuthConfig, key: &'static str, list: String) -> Result<(), SecurityError> {
+    let pairs = list.split(',').filter(|pair| !pair.trim().is_empty());
+    let expected = "NAME=VALUE pairs separated by commas, with only letters in a name";
+    let pairs = pairs.map(|pair| pair.split_once('=').and_then(|(name, value)| extension(name, value)));
+    config.extensions = pairs.collect::<Option<_>>().ok_or_else(|| invalid(key, expected))?;
+    Ok(())
+}
+
+impl OAuthConfig {
     /// Applies the options of Java's `OAuthBearerLoginModule`.
     pub(super) fn set_jaas_options(&mut self, options: Vec<(String, String)>) -> Result<(), SecurityError> {
         for (name, value) in options {
@@ -144,7 +157,7 @@ impl OAuthConfig {
 
 /// An error that does not repeat the value, which may contain a secret.
 fn invalid(key: &'static str, expected: &'static str) -> SecurityError {
-    SecurityError::Value { key, value: "********".to_owned(), expected }
+    SecurityError::Value { key, value: HIDDEN.to_owned(), expected }
 }
 
 fn url(value: &str) -> Result<Secret, SecurityError> {

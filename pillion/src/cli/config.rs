@@ -7,12 +7,13 @@ use std::io::Write;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
+use pillion_settings::Change;
 use serde_json::{Value, json};
 
 use super::connectors::print_warnings;
 use super::flags::{BrokerFlags, ConfigurationFlags, ConnectorFlags, ReplicaSetFlags};
 use super::text::Table;
-use crate::config::{self, Change, Configuration, Layers, Part, Parts};
+use crate::config::{self, Configuration, Layers, Part, Parts};
 
 /// Show the effective settings and their sources
 #[derive(Debug, Args)]
@@ -175,11 +176,11 @@ impl Keys {
                 json!({
                     "key": key.name,
                     "for": part(key.part),
-                    "type": key.kind,
+                    "type": key.kind.name(),
                     "takes": key.expected,
-                    "default": key.default,
+                    "default": key.default_value(),
                     "change": change(key.change),
-                    "purpose": key.purpose,
+                    "purpose": key.documentation,
                     "environment": config::environment_name(key.name),
                 })
             });
@@ -188,8 +189,8 @@ impl Keys {
         }
         let mut table = Table::new(["KEY", "TYPE", "DEFAULT", "APPLIES", "DESCRIPTION"]);
         for key in config::keys() {
-            let default = key.default.unwrap_or("-").to_owned();
-            let texts = [key.name, key.kind, &default, change(key.change), key.purpose];
+            let default = key.default_value().unwrap_or("-").to_owned();
+            let texts = [key.name, key.kind.name(), &default, change(key.change), key.documentation];
             table.push(texts.map(str::to_owned));
         }
         Ok(table.write(&mut stdout)?)
@@ -207,7 +208,7 @@ fn part(part: Part) -> &'static str {
 fn change(change: Change) -> &'static str {
     match change {
         Change::AtStart => "at start",
-        Change::AtRunTime => "at run time",
+        Change::AtRunTime | Change::Never => "at run time",
         Change::OnReload => "SIGHUP",
     }
 }

@@ -10,7 +10,7 @@ use pillion_client::SecurityConfig;
 use super::cluster::HEADING;
 use super::profile::store::Profile;
 use super::text::escaped;
-use crate::config::redaction::{self, Secrets};
+use crate::config::redaction;
 use crate::config::{BOOTSTRAP_SERVERS, environment_name, normalized, read_properties};
 
 /// TLS and SASL, with the flag names of Kafka's own tools.
@@ -106,7 +106,7 @@ pub(super) fn set(security: &mut SecurityConfig, key: &str, value: &str, origin:
         Ok(value) => security.set(key, &value).map_err(|error| error.to_string()),
         Err(reason) => Err(format!("{key}: {reason}")),
     };
-    outcome.map_err(|reason| anyhow!(Secrets::of([value]).message(&format!("{origin}: {reason}"))))
+    outcome.map_err(|reason| anyhow!(redaction::secrets([value]).message(&format!("{origin}: {reason}"))))
 }
 
 /// Checks that the settings are complete and consistent.

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use clap::error::{ContextKind, ContextValue};
 
-use crate::config::redaction::{self, HIDDEN, Secrets};
+use crate::config::redaction::{self, HIDDEN};
 
 /// Prints the error or the help text, and ends the process with clap's exit code.
 pub(super) fn exit(mut error: clap::Error) -> ! {
@@ -25,7 +25,7 @@ pub(super) fn exit(mut error: clap::Error) -> ! {
     }
     // The help text shows the values of these variables.
     arguments.extend(["PILLION_COMMAND_CONFIG", "PILLION_CONFIG"].into_iter().filter_map(std::env::var_os).map(lossy));
-    let text = Secrets::of(arguments.iter().map(String::as_str)).mask(&error.render().to_string());
+    let text = redaction::secrets(arguments.iter().map(String::as_str)).mask(&error.render().to_string());
     let text = super::text::without_library_terms(&text);
     if text == original {
         error.exit();

@@ -3,7 +3,7 @@
 use pillion_cdc::{ConnectorConfig, SnapshotMode};
 
 use super::connectors::{NO_DATABASE, NamedConnector};
-use super::keys::{self, Key};
+use super::keys;
 use super::layers::{Layers, Origin, Said, Setting};
 use super::named;
 use super::problem::ConfigurationError;
@@ -36,7 +36,7 @@ pub(crate) fn effective(layers: Layers) -> Result<Vec<EffectiveSetting>, Configu
     let configuration = Configuration::read(layers, Parts { broker: true, connector: true })?;
     let broker_values = configuration.broker.as_ref().map(pillion_broker::BrokerConfig::settings).unwrap_or_default();
     let mut effective = Vec::with_capacity(keys::all().len());
-    for &Key { name: key, default, .. } in keys::all() {
+    for (key, default) in keys::all().iter().map(|key| (key.name, key.default_value())) {
         let setting = of_broker.get(key).or(plain.get(key));
         let from_broker = broker_values.iter().find(|(known, _)| *known == key).map(|(_, value)| value.clone());
         let shown = from_broker.or_else(|| shown(key, setting, configuration.connector.as_ref()));

@@ -1,31 +1,24 @@
 //! Every key there is: whom it is for, what it takes, and what it is for.
 //!
-//! ```text
-//! broker: its own table ─┐
-//! connector              ├─ one table ─ layers, `pillion config`, docs/configuration.md
-//! the process itself    ─┘
-//! ```
-//! The broker's keys come from its own table; the connector's and pillion's own are listed here, and tests hold them
-//! against what the connector takes and falls back to. Kafka's and Debezium's names where they exist.
+//! The broker, the connector, the client and the console declare their own settings. `own` has the keys that the
+//! process reads before it configures those parts. The layers, `pillion config` and docs/configuration.md use this list.
 
-mod capture;
-mod connector;
-mod database;
 mod environment;
-mod kafka;
 pub(super) mod listeners;
-mod process;
-mod security;
+mod own;
 
 use std::collections::BTreeSet;
+use std::ops::Deref;
 use std::sync::{LazyLock, Mutex, PoisonError};
 
-use pillion_broker::{BrokerConfig, SettingDescription};
+use pillion_broker::BrokerConfig;
 use pillion_cdc::TopicCreation;
+pub(super) use pillion_cdc::internal::DEFAULT_BOOTSTRAP;
+use pillion_cdc::internal::{capture_settings, connector_settings, is_mask};
+use pillion_settings::Description;
 
-pub(super) use capture::mask_of_variable;
-pub(super) use environment::environment_names;
 pub(crate) use environment::{Variable, environment_name, variable, variable_suggestion};
+pub(super) use environment::{environment_names, mask_of_variable};
 
 /// Whom a key is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,34 +31,19 @@ pub(crate) enum Part {
     Process,
 }
 
-/// When a change takes effect.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Change {
-    /// With the next start.
-    AtStart,
-    /// At once: by Kafka's tools or `pillion topic`, and by SIGHUP.
-    AtRunTime,
-    /// By SIGHUP.
-    OnReload,
+/// A setting and the part that it belongs to.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Key {
+    pub(crate) part: Part,
+    pub(crate) description: &'static Description,
 }
 
-/// One row of the table.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Key {
-    /// Its name.
-    pub(crate) name: &'static str,
-    /// Whom it is for.
-    pub(crate) part: Part,
-    /// The type of its values, as Kafka names them: text, list, int, long, double, boolean, password.
-    pub(crate) kind: &'static str,
-    /// What values it takes, for a person.
-    pub(crate) expected: &'static str,
-    /// What it falls back to; `None` for nothing, or for what is told with [`Key::purpose`].
-    pub(crate) default: Option<&'static str>,
-    /// When a change takes effect.
-    pub(crate) change: Change,
-    /// What it is for.
-    pub(crate) purpose: &'static str,
+impl Deref for Key {
+    type Target = Description;
+
+    fn deref(&self) -> &Description {
+        self.description
+    }
 }
 
 /// Where the broker keeps its data (Kafka's name).
@@ -133,48 +111,6 @@ pub(crate) const LOG_LEVEL: &str = "log.level";
 pub(super) const DEFAULT_DATA_DIR: &str = "pillion-data";
 /// Kafka's port, on this machine only: nobody else gets in until asked.
 pub(super) const DEFAULT_LISTENER: &str = "PLAINTEXT://127.0.0.1:9092";
-/// Where the connector publishes to, unless a broker of our own or a setting says otherwise.
-pub(super) const DEFAULT_BOOTSTRAP: &str = "127.0.0.1:9092";
-
-/// The broker's keys that its own table does not have: they are read before it.
-const BROKER_KEYS: [Key; 4] = [
-    Key {
-        name: LOG_DIRS,
-        part: Part::Broker,
-        kind: "text",
-        expected: "one directory",
-        default: Some(DEFAULT_DATA_DIR),
-        change: Change::AtStart,
-        purpose: "the data directory for logs and topics; an existing Apache Kafka data directory is taken over",
-    },
-    Key {
-        name: LISTENERS,
-        part: Part::Broker,
-        kind: "list",
-        expected: "comma-separated NAME://HOST:PORT[=ADVERTISED]; port 0 picks a free port",
-        default: Some(DEFAULT_LISTENER),
-        change: Change::AtStart,
-        purpose: "the addresses that the broker listens on; by default, loopback only",
-    },
-    Key {
-        name: ADVERTISED_LISTENERS,
-        part: Part::Broker,
-        kind: "list",
-        expected: "comma-separated NAME://HOST[:PORT]",
-        default: None,
-        change: Change::AtStart,
-        purpose: "the address that clients are given for each listener; by default, the address that it is bound to",
-    },
-    Key {
-        name: CLUSTER_POSTGRES,
-        part: Part::Broker,
-        kind: "password",
-        expected: "postgresql://user:password@host:port/database, with several hosts if they fail over",
-        default: None,
-        change: Change::AtStart,
-        purpose: "the database that decides which member of a replica set leads; without it, the broker is a single node",
-    },
-];
 
 /// Kafka Connect's key for a chain of transforms, which users of Debezium try.
 pub(super) const TRANSFORMS: &str = "transforms";
@@ -183,16 +119,20 @@ pub(super) const TRANSFORMS: &str = "transforms";
 const SIMILARITY_MIN: f64 = 0.8;
 
 static KEYS: LazyLock<Vec<Key>> = LazyLock::new(|| {
-    let broker = BrokerConfig::described().into_iter().map(broker_key);
-    let security = listeners::DESCRIBED.iter().filter(|setting| !listeners::is_shared(setting.key));
-    let own = BROKER_KEYS
-        .into_iter()
-        .chain(broker)
-        .chain(security.cloned().map(broker_key))
-        .chain(kafka::KEYS.iter().copied());
-    let others =
-        connector::KEYS.iter().chain(database::KEYS).chain(security::KEYS).chain(capture::KEYS).chain(process::KEYS);
-    own.chain(others.copied()).collect()
+    let security = pillion_broker::internal::security_settings().filter(|setting| !listeners::is_shared(setting.name));
+    let broker = own::BROKER.descriptions().chain(pillion_broker::internal::broker_settings()).chain(security);
+    let mut keys: Vec<Key> = Vec::new();
+    let mut add = |part: Part, settings: &mut dyn Iterator<Item = &'static Description>| {
+        keys.extend(settings.map(|description| Key { part, description }));
+    };
+    add(Part::Broker, &mut broker.chain(own::IMAGES.descriptions()));
+    // The manual lists `capture` directly after the database's URL.
+    add(Part::Connector, &mut own::DATABASE.descriptions().take(1).chain(capture_settings().take(1)));
+    add(Part::Connector, &mut own::DATABASE.descriptions().skip(1).chain(connector_settings()));
+    add(Part::Connector, &mut own::DATABASE_TLS.descriptions().chain(pillion_client::internal::security_settings()));
+    add(Part::Connector, &mut capture_settings().skip(1));
+    add(Part::Process, &mut own::PROCESS.descriptions().chain(pillion_console::internal::console_settings()));
+    keys
 });
 
 /// Every key, the broker's first.
@@ -203,13 +143,13 @@ pub(crate) fn all() -> &'static [Key] {
 /// The key as it is spelt in the table, and whom it is for.
 pub(crate) fn find(key: &str) -> Option<(&'static str, Part)> {
     let listed = KEYS.iter().find(|known| known.name == key).map(|known| (known.name, known.part));
-    let open_ended = || (TopicCreation::is_key(key) || capture::is_mask(key)).then(|| (kept(key), Part::Connector));
+    let open_ended = || (TopicCreation::is_key(key) || is_mask(key)).then(|| (kept(key), Part::Connector));
     listed.or_else(open_ended).or_else(|| listeners::base(key).map(|_| (kept(key), Part::Broker)))
 }
 
 /// Whether the value of a key must never be shown.
 pub(super) fn is_secret(key: &str) -> bool {
-    BrokerConfig::is_secret_key(key) || KEYS.iter().any(|known| known.name == key && known.kind == "password")
+    BrokerConfig::is_secret_key(key) || KEYS.iter().any(|known| known.name == key && known.is_secret())
 }
 
 /// Whether a key fits a pattern, in which one `*` stands for any text.
@@ -220,14 +160,7 @@ pub(super) fn fits(key: &str, pattern: &str) -> bool {
     }
 }
 
-fn broker_key(setting: SettingDescription) -> Key {
-    let default = if setting.default.is_empty() { None } else { Some(kept(&setting.default)) };
-    let SettingDescription { key: name, kind, expected, documentation: purpose, is_dynamic, .. } = setting;
-    let change = if is_dynamic { Change::AtRunTime } else { Change::AtStart };
-    Key { name, part: Part::Broker, kind, expected, default, change, purpose }
-}
-
-/// A text kept for as long as the process runs, as the table is: a default, or one of the keys without number,
+/// A text kept for as long as the process runs, as the table is: one of the keys without number,
 /// such as `topic.creation.<group>.<setting>`. A configuration is read once and has a handful of them.
 fn kept(text: &str) -> &'static str {
     static KEPT: Mutex<BTreeSet<&'static str>> = Mutex::new(BTreeSet::new());

@@ -142,7 +142,7 @@ impl Layers {
     pub(super) fn secrets(&self) -> Secrets {
         let layers = self.said.named.values().chain([&self.said.plain, &self.said.of_broker, &self.selected]);
         let quotable = layers.flatten().filter(|(key, _)| !is_never_quoted(key));
-        Secrets::of(quotable.map(|(_, setting)| setting.value.as_str()))
+        redaction::secrets(quotable.map(|(_, setting)| setting.value.as_str()))
     }
 
     /// The topics to create before the broker starts.

@@ -1,126 +1,36 @@
-//! Keeps secrets and control characters out of messages about the configuration.
-//!
-//! The value of a password key is never put into a message. This module covers secrets in other places: credentials
-//! in a URL, an assignment that became part of another key's value, a password in the position of a key, and the
-//! salt in the key of a hash mask.
+//! Applies the masker to the configuration's keys, and decides whether a text in a key's position may be printed.
+
+use std::sync::LazyLock;
+
+use pillion_settings::masking::Masker;
+pub(crate) use pillion_settings::masking::{HIDDEN, Secrets, escaped, without_salt};
 
 use super::{kafka, keys};
-
-/// Shown in place of a secret.
-pub(crate) const HIDDEN: &str = "********";
-
-/// Endings of the names of keys and URL parameters whose values are secret.
-const SECRET_NAMES: [&str; 16] = [
-    "password",
-    "passwd",
-    "passphrase",
-    "pwd",
-    "secret",
-    "token",
-    "apikey",
-    "api_key",
-    "api-key",
-    "secret.key",
-    "jaas.config",
-    "key.pem",
-    "keystore.key",
-    "token.command",
-    "scram.users",
-    "user.info",
-];
 
 /// The longest key that is printed, in bytes.
 const KEY_BYTES_MAX: usize = 120;
 /// The most edits that turn a known key into a misspelling of it.
 const EDITS_MAX: usize = 2;
 
-/// The secrets of some values, each with enough context to be found in a message, and their replacements.
-#[derive(Default)]
-pub(crate) struct Secrets(Vec<(String, String)>);
+/// Only the credentials in a PostgreSQL URL are masked, because the rest helps to find a mistake.
+static MASKER: LazyLock<Masker> = LazyLock::new(|| {
+    let keys = keys::all().iter().filter(|key| ![keys::POSTGRES_URL, keys::CLUSTER_POSTGRES].contains(&key.name));
+    Masker::new(keys.map(|key| key.description))
+});
 
-impl Secrets {
-    /// Finds the secrets in `values`.
-    pub(crate) fn of<'a>(values: impl IntoIterator<Item = &'a str>) -> Self {
-        let mut secrets = Vec::new();
-        for value in values.into_iter().map(str::trim) {
-            if value.contains("PRIVATE KEY") {
-                secrets.push((value.to_owned(), HIDDEN.to_owned()));
-            }
-            // A message may quote one element of a list, or the value of an assignment.
-            for part in [value].into_iter().chain(value.split(',')).chain(value.split([',', '=', ' '])) {
-                secrets.extend(assignment(part.trim()));
-                secrets.extend(user_information(part.trim()));
-                let mask = part.find("column.mask.hash.").map(|start| &part[start..]);
-                secrets.extend(mask.map(|mask| (mask.to_owned(), without_salt(mask))));
-            }
-        }
-        Self(secrets)
-    }
-
-    /// Replaces the secrets in `text`.
-    pub(crate) fn mask(&self, text: &str) -> String {
-        self.0.iter().fold(text.to_owned(), |text, (secret, replacement)| text.replace(secret, replacement))
-    }
-
-    /// A message as it may be printed: masked, and with control characters escaped.
-    pub(crate) fn message(&self, text: &str) -> String {
-        escaped(&self.mask(text))
-    }
+/// Finds the secrets in `values`.
+pub(crate) fn secrets<'a>(values: impl IntoIterator<Item = &'a str>) -> Secrets {
+    MASKER.secrets(values)
 }
 
 /// A value without the secrets in it.
 pub(crate) fn masked(value: &str) -> String {
-    Secrets::of([value]).mask(value)
-}
-
-/// A key, or the name of its variable or flag, without the salt that ends the name of a hash mask. The name may be
-/// misspelt, so everything after the word `salt` is hidden, or else everything after `mask.hash`.
-pub(crate) fn without_salt(name: &str) -> String {
-    let dotted = name.to_ascii_lowercase().replace(['_', '-'], ".");
-    let end_of = |word: &str| Some(dotted.find(word)? + word.len()).filter(|end| *end < name.len());
-    match end_of(".salt.").or_else(|| end_of("with.salt")).or_else(|| end_of("mask.hash.")) {
-        Some(end) if dotted.contains("mask") || dotted.contains("hash") => format!("{}{HIDDEN}", &name[..end]),
-        _ => name.to_owned(),
-    }
-}
-
-/// Escapes the characters that do not print.
-pub(crate) fn escaped(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for character in text.chars() {
-        match character {
-            '"' | '\'' | '\\' => escaped.push(character),
-            other => escaped.extend(other.escape_debug()),
-        }
-    }
-    escaped
-}
-
-/// `user:password@`, and in an HTTP URL also a token alone.
-fn user_information(value: &str) -> Option<(String, String)> {
-    let (before, _) = value.rsplit_once('@')?;
-    let (scheme, user) = before.split_once("://").unwrap_or(("", before));
-    let is_secret = user.contains(':') || (scheme.contains("http") && !user.is_empty());
-    is_secret.then(|| (format!("{user}@"), format!("{HIDDEN}@")))
-}
-
-/// `password=…` up to the end of the value, because the secret may contain any delimiter.
-fn assignment(value: &str) -> Option<(String, String)> {
-    let lower = value.to_ascii_lowercase();
-    let names = SECRET_NAMES.iter().flat_map(|name| lower.match_indices(name));
-    let assigned = names.filter_map(|(start, name)| {
-        let rest = value[start + name.len()..].trim_start_matches([' ', '"', '\'']);
-        let secret = rest.strip_prefix('=').or_else(|| rest.strip_prefix(':').filter(|_| name == "password"))?;
-        (!secret.is_empty()).then_some((start, value.len() - secret.len()))
-    });
-    let (start, end) = assigned.min()?;
-    Some((value[start..].to_owned(), format!("{}{HIDDEN}", &value[start..end])))
+    secrets([value]).mask(value)
 }
 
 /// Whether a text contains the name of a secret, such as `password`.
 pub(crate) fn mentions_secret(text: &str) -> bool {
-    let lower = text.to_ascii_lowercase();
-    SECRET_NAMES.iter().any(|name| lower.contains(name))
+    MASKER.mentions_secret(text)
 }
 
 /// Whether a text in a key's position may be printed: it is a known key or a misspelling of one, or it has a value and

@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use pillion_console::ConsoleConfig;
+use pillion_settings::Kind;
 
 use super::keys::{self, ADVERTISED_LISTENERS, BOOTSTRAP_SERVERS, LISTENERS, LOG_DIRS};
 
@@ -26,7 +27,7 @@ pub(super) fn check_single_line(value: &str) -> Result<(), &'static str> {
 /// The reason why the value cannot be used; it does not repeat the value.
 pub(crate) fn normalized(key: &str, value: String) -> Result<String, &'static str> {
     check_single_line(&value)?;
-    let is_boolean = keys::all().iter().any(|known| known.name == key && known.kind == "boolean");
+    let is_boolean = keys::all().iter().any(|known| known.name == key && known.kind == Kind::Boolean);
     let is_path = key == LOG_DIRS
         || key.ends_with(".location")
         || key == "sasl.scram.users.file"

@@ -14,17 +14,37 @@ struct Layer {
     never: &'static [&'static str],
 }
 
-const LAYERS: [Layer; 15] = [
+const LAYERS: [Layer; 16] = [
     Layer { folder: "wire/derive", may: &[], never: &[] },
     Layer { folder: "wire", may: &["pillion-wire-derive"], never: &[] },
+    Layer { folder: "settings", may: &[], never: &[] },
     Layer { folder: "tls", may: &[], never: &[] },
-    Layer { folder: "client", may: &["pillion-wire", "pillion-tls", "pillion-trace-context"], never: &["pillion-cdc"] },
-    Layer { folder: "trace-context", may: &[], never: &[] },
-    Layer { folder: "broker", may: &["pillion-wire", "pillion-tls", "pillion-trace-context"], never: &["pillion-cdc"] },
-    Layer { folder: "cdc", may: &["pillion-client", "pillion-trace-context"], never: &["pillion-broker"] },
+    Layer {
+        folder: "client",
+        may: &["pillion-wire", "pillion-settings", "pillion-tls", "pillion-trace-context"],
+        never: &["pillion-cdc"],
+    },
+    Layer { folder: "trace-context", may: &["pillion-settings"], never: &[] },
+    Layer {
+        folder: "broker",
+        may: &["pillion-wire", "pillion-settings", "pillion-tls", "pillion-trace-context"],
+        never: &["pillion-cdc"],
+    },
+    Layer {
+        folder: "cdc",
+        may: &["pillion-client", "pillion-settings", "pillion-trace-context"],
+        never: &["pillion-broker"],
+    },
     Layer {
         folder: "console",
-        may: &["pillion-broker", "pillion-cdc", "pillion-client", "pillion-tls", "pillion-trace-context"],
+        may: &[
+            "pillion-broker",
+            "pillion-cdc",
+            "pillion-client",
+            "pillion-settings",
+            "pillion-tls",
+            "pillion-trace-context",
+        ],
         never: &[],
     },
     Layer {
@@ -34,6 +54,7 @@ const LAYERS: [Layer; 15] = [
             "pillion-cdc",
             "pillion-client",
             "pillion-console",
+            "pillion-settings",
             "pillion-tls",
             "pillion-trace-context",
             "pillion-wire",

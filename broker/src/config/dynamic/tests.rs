@@ -143,8 +143,12 @@ fn what_has_no_effect_is_checked_and_kept() {
     assert!(start.changed(THIS, [("num.io.threads", none)]).is_err());
     assert!(BrokerConfig::new("", "").set("num.io.threads", "16").is_err(), "a start with it would promise something");
     for row in super::super::kept() {
-        let default = (row.show)(&start.config);
-        assert!(default.is_empty() || row.take(&mut start.config.clone(), &default).is_ok(), "{}={default}", row.key);
+        let default = row.show(&start.config);
+        assert!(
+            default.is_empty() || apply(row, &mut start.config.clone(), &default).is_ok(),
+            "{}={default}",
+            row.name
+        );
     }
 }
 

@@ -19,11 +19,11 @@ fn code(text: &str) -> String {
 fn topic_rows() -> Vec<String> {
     let defaults = configured(&[]).topic_defaults();
     let row = |key: &crate::config::topic::TopicConfigKey| {
-        let broker: Vec<_> = key.broker_keys.iter().map(|key| code(key)).collect();
-        let (name, broker, default) = (code(key.name), broker.join(", "), code(&(key.show)(&defaults)));
+        let broker: Vec<_> = key.fallbacks.iter().map(|key| code(key)).collect();
+        let (name, broker, default) = (code(key.name), broker.join(", "), code(&key.show(&defaults)));
         format!("| {name} | {broker} | {default} |")
     };
-    TOPIC_CONFIG_KEYS.iter().map(row).collect()
+    TOPIC_CONFIG_KEYS.rows().map(row).collect()
 }
 
 #[test]

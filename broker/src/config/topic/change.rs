@@ -60,7 +60,7 @@ impl TopicConfig {
                     _ => return Err(TopicConfigError::UnknownKey(name.to_owned())),
                 }
             };
-            let in_force = entries.get(key.name).cloned().unwrap_or_else(|| (key.show)(defaults));
+            let in_force = entries.get(key.name).cloned().unwrap_or_else(|| key.show(defaults));
             match change.applied(key.kind, &in_force).map_err(|NotAList| TopicConfigError::NoList(key.name))? {
                 Some(value) => entries.insert(key.name, value),
                 None => entries.remove(key.name),

@@ -4,335 +4,118 @@
 //! purpose: people learn and test with small segments. Kafka's keys without a meaning on one node are checked and kept,
 //! so that tools and adopted topics keep working.
 
+use pillion_settings::Kind::{Boolean, Double, Int, List, Long};
+use pillion_settings::{Parser, Setting, Table, at_least, boolean, choice, choice_in_any_case, field, number};
+use pillion_wire::records::{Compression, TimestampType};
+
 use super::text;
 use super::values::TopicValues;
 
-/// Kinds of values, as DescribeConfigs numbers them.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[repr(i8)]
-pub(crate) enum ConfigKind {
-    /// true or false.
-    Boolean = 1,
-    /// Text.
-    Text = 2,
-    /// A 32-bit number.
-    Int = 3,
-    /// A 16-bit number.
-    Short = 4,
-    /// A 64-bit number.
-    Long = 5,
-    /// A fraction.
-    Double = 6,
-    /// Texts with commas between them.
-    List = 7,
-    /// Text that is never shown.
-    Password = 9,
-}
+/// A key that a topic may have. Its fallbacks are settings of the broker.
+pub(crate) type TopicConfigKey = Setting<TopicValues>;
+type Row = TopicConfigKey;
 
-impl ConfigKind {
-    /// Its name, for a person.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Boolean => "boolean",
-            Self::Text => "text",
-            Self::Password => "password",
-            Self::Int => "int",
-            Self::Short => "short",
-            Self::Long => "long",
-            Self::Double => "double",
-            Self::List => "list",
-        }
-    }
-}
+/// Every key, in the order of the names.
+#[rustfmt::skip]
+pub(crate) static TOPIC_CONFIG_KEYS: Table<TopicValues> = Table::new(|| vec![
+    Row::new("cleanup.policy", Parser::new(List, "a comma-separated list of delete and compact", text::cleanup_policy).shown(text::show_cleanup_policy),
+        "delete", field!(cleanup_policy),
+        "whether old segments are deleted (delete), compacted by key (compact) or both; an empty list keeps everything").or_else(&["log.cleanup.policy"]),
+    Row::new("compression.gzip.level", number(-1..=9).matching(|level| level.parse() != Ok(0_i32)).expecting("a whole number from 1 to 9, or -1"),
+        "-1", field!(gzip_level),
+        "the compression level for compression.type=gzip; -1 for gzip's default").or_else(&["compression.gzip.level"]),
+    Row::new("compression.lz4.level", number(1..=17), "9", field!(lz4_level),
+        "the compression level for compression.type=lz4").or_else(&["compression.lz4.level"]),
+    Row::new("compression.type", choice(&CODECS), "producer", field!(compression),
+        "the codec of stored batches; producer keeps the producer's codec, and any other value recompresses batches").or_else(&["compression.type"]),
+    Row::new("compression.zstd.level", number(-131_072..=22), "3", field!(zstd_level),
+        "the compression level for compression.type=zstd").or_else(&["compression.zstd.level"]),
+    Row::new("delete.retention.ms", at_least(Long, 0), "86400000", field!(delete_retention_ms),
+        "how long compaction keeps tombstones").or_else(&["log.cleaner.delete.retention.ms"]),
+    Row::checked("errors.deadletterqueue.group.enable", boolean(), "false",
+        "whether share groups may write their dead letters to the topic"),
+    Row::new("file.delete.delay.ms", at_least(Long, 0), "60000", field!(file_delete_delay_ms),
+        "how long the files of a deleted segment stay on disk").or_else(&["log.segment.delete.delay.ms"]),
+    Row::new("flush.messages", at_least(Long, 1), "9223372036854775807", field!(flush_messages),
+        "the number of records after which a log is synced; acknowledged records are always synced unless log.durability=async").or_else(&["log.flush.interval.messages"]),
+    Row::new("flush.ms", at_least(Long, 0), "9223372036854775807", field!(flush_ms),
+        "the time after which a log is synced; acknowledged records are always synced unless log.durability=async").or_else(&["log.flush.interval.ms"]),
+    Row::checked("follower.replication.throttled.replicas", replicas(), "", "no effect: replication is not supported"),
+    Row::new("index.interval.bytes", at_least(Int, 0), "4096", field!(index_interval_bytes),
+        "the number of log bytes between offset index entries").or_else(&["log.index.interval.bytes"]),
+    Row::checked("leader.replication.throttled.replicas", replicas(), "", "no effect: replication is not supported"),
+    Row::checked("local.retention.bytes", at_least::<i64>(Long, -2), "-2",
+        "no effect: tiered storage is not supported"),
+    Row::checked("local.retention.ms", at_least::<i64>(Long, -2), "-2", "no effect: tiered storage is not supported"),
+    Row::new("max.compaction.lag.ms", at_least(Long, 1), "9223372036854775807", field!(max_compaction_lag_ms),
+        "the maximum time that a record stays ineligible for compaction").or_else(&["log.cleaner.max.compaction.lag.ms"]),
+    Row::new("max.decompressed.message.bytes", number(1..=2_147_483_639), "2147483639", field!(decompressed_bytes_max),
+        "the maximum size in bytes of a record batch after decompression").or_else(&["max.decompressed.message.bytes"]),
+    Row::new("max.message.bytes", at_least(Int, 0), "1048588", field!(batch_bytes_max),
+        "the maximum size in bytes of a record batch").or_else(&["message.max.bytes"]),
+    Row::new("message.timestamp.after.max.ms", at_least(Long, 0), "3600000", field!(timestamp_after_ms_max),
+        "how much later than the broker's clock a record's timestamp may be").or_else(&["log.message.timestamp.after.max.ms"]),
+    Row::new("message.timestamp.before.max.ms", at_least(Long, 0),
+        "9223372036854775807", field!(timestamp_before_ms_max),
+        "how much earlier than the broker's clock a record's timestamp may be").or_else(&["log.message.timestamp.before.max.ms"]),
+    Row::new("message.timestamp.type", choice(&TIMESTAMP_TYPES), "CreateTime", field!(timestamp_type),
+        "the source of record timestamps: the producer (CreateTime) or the broker (LogAppendTime)").or_else(&["log.message.timestamp.type"]),
+    Row::new("min.cleanable.dirty.ratio", fraction(), "0.5", field!(min_cleanable_dirty_ratio),
+        "the ratio of uncompacted bytes at which a log is compacted").or_else(&["log.cleaner.min.cleanable.ratio"]),
+    Row::new("min.compaction.lag.ms", at_least(Long, 0), "0", field!(min_compaction_lag_ms),
+        "the minimum time that a record stays uncompacted").or_else(&["log.cleaner.min.compaction.lag.ms"]),
+    Row::new("min.insync.replicas", at_least(Int, 1), "1", field!(min_insync_replicas),
+        "the number of in-sync replicas that a write with acks=all needs in a replica set, where it defaults to cluster.size minus 1; no effect on a single node").or_else(&["min.insync.replicas"]),
+    Row::new("preallocate", boolean(), "false", field!(preallocate),
+        "whether segment files are created at full size; the broker always allocates space ahead of writes").or_else(&["log.preallocate"]),
+    Row::checked("remote.copy.lag.bytes", at_least::<i64>(Long, -1), "-1",
+        "no effect: tiered storage is not supported"),
+    Row::checked("remote.copy.lag.ms", at_least::<i64>(Long, -1), "0", "no effect: tiered storage is not supported"),
+    Row::checked("remote.log.copy.disable", boolean(), "false", "no effect: tiered storage is not supported"),
+    Row::checked("remote.log.delete.on.disable", boolean(), "false", "no effect: tiered storage is not supported"),
+    Row::checked("remote.storage.enable", choice_in_any_case(&[("false", false)]).kind(Boolean).expecting("false, because tiered storage is not supported"),
+        "false", "whether tiered storage is enabled; only false is accepted"),
+    Row::new("retention.bytes", at_least(Long, i64::MIN.into()).expecting("a whole number; a negative value means no limit"),
+        "-1", field!(retention_bytes),
+        "the size in bytes above which a partition's old segments are deleted; -1 for no limit").or_else(&["log.retention.bytes"]),
+    Row::new("retention.ms", at_least(Long, -1), "604800000", field!(retention_ms),
+        "the retention time in milliseconds; -1 for no limit").or_else(&["log.retention.ms", "log.retention.minutes", "log.retention.hours"]),
+    Row::new("segment.bytes", at_least(Int, 14), "1073741824", field!(segment_bytes),
+        "the size in bytes at which a new segment is rolled").or_else(&["log.segment.bytes"]),
+    Row::new("segment.index.bytes", at_least(Int, 4), "10485760", field!(segment_index_bytes),
+        "the index size in bytes at which a new segment is rolled").or_else(&["log.index.size.max.bytes"]),
+    Row::new("segment.jitter.ms", at_least(Long, 0), "0", field!(segment_jitter_ms),
+        "the maximum jitter subtracted from segment.ms, so that segments do not all roll at once").or_else(&["log.roll.jitter.ms", "log.roll.jitter.hours"]),
+    Row::new("segment.ms", at_least(Long, 1), "604800000", field!(segment_ms),
+        "the age in milliseconds at which a new segment is rolled").or_else(&["log.roll.ms", "log.roll.hours"]),
+    Row::new("unclean.leader.election.enable", boolean(), "false", field!(unclean_leader_election),
+        "whether an out-of-sync member of a replica set may become the leader, which loses records; only the broker's setting has an effect").or_else(&["unclean.leader.election.enable"]),
+]);
 
-/// A key a topic may have.
-pub(crate) struct TopicConfigKey {
-    /// Its name.
-    pub(crate) name: &'static str,
-    /// What its values are.
-    pub(crate) kind: ConfigKind,
-    /// The broker settings that hold where the topic does not say, the first one that is set winning.
-    pub(crate) broker_keys: &'static [&'static str],
-    /// What it does, for a person.
-    pub(crate) documentation: &'static str,
-    /// What values it takes, for a person.
-    pub(crate) expected: &'static str,
-    /// Takes a trimmed text as the value; answers it as it is written back, `None` when it is no value.
-    pub(crate) take: fn(&mut TopicValues, &str) -> Option<String>,
-    /// The value as text.
-    pub(crate) show: fn(&TopicValues) -> String,
-}
-
-/// A number that has an effect.
-macro_rules! number {
-    ($kind:ident $name:literal, $field:ident: $type:ty, $first:literal..=$last:expr, $broker:expr, $documentation:literal) => {
-        TopicConfigKey {
-            name: $name,
-            kind: ConfigKind::$kind,
-            broker_keys: &$broker,
-            documentation: $documentation,
-            expected: concat!("a whole number from ", $first, " to ", stringify!($last)),
-            take: |values, text| {
-                values.$field = text::whole::<$type>(text, &($first..=$last))?;
-                Some(values.$field.to_string())
-            },
-            show: |values| values.$field.to_string(),
-        }
-    };
-    ($kind:ident $name:literal, $field:ident: $type:ty, $first:literal.., $broker:expr, $documentation:literal) => {
-        TopicConfigKey {
-            expected: concat!("a whole number of at least ", $first),
-            ..number!($kind $name, $field: $type, $first..=largest!($kind) as $type, $broker, $documentation)
-        }
-    };
-}
-
-/// The largest number of a kind; fields may be wider.
-macro_rules! largest {
-    (Int) => {
-        i32::MAX
-    };
-    (Long) => {
-        i64::MAX
-    };
-}
-
-/// A value of another kind that has an effect.
-macro_rules! value {
-    ($kind:ident $name:literal, $field:ident, $read:path, $show:expr, $expected:literal, $broker:expr, $documentation:literal) => {
-        TopicConfigKey {
-            name: $name,
-            kind: ConfigKind::$kind,
-            broker_keys: &$broker,
-            documentation: $documentation,
-            expected: $expected,
-            take: |values, text| {
-                values.$field = $read(text)?;
-                Some($show(values.$field))
-            },
-            show: |values| $show(values.$field),
-        }
-    };
-}
-
-/// A value that is checked, kept and told, and has no effect.
-macro_rules! kept {
-    ($kind:ident $name:literal = $default:literal, $read:expr, $expected:literal, $documentation:literal) => {
-        TopicConfigKey {
-            name: $name,
-            kind: ConfigKind::$kind,
-            broker_keys: &[],
-            documentation: $documentation,
-            expected: $expected,
-            take: |_, text| $read(text),
-            show: |_| $default.to_owned(),
-        }
-    };
-}
-
-fn any_boolean(text: &str) -> Option<String> {
-    text::kept(text::boolean(text))
-}
-
-fn never(text: &str) -> Option<String> {
-    text::kept(text::boolean(text).filter(|wanted| !wanted))
-}
-
-fn from_minus_1(text: &str) -> Option<String> {
-    text::kept(text::whole::<i64>(text, &(-1..=i64::MAX)))
-}
-
-fn from_minus_2(text: &str) -> Option<String> {
-    text::kept(text::whole::<i64>(text, &(-2..=i64::MAX)))
-}
-
-/// Every key, by name.
-pub(crate) const TOPIC_CONFIG_KEYS: &[TopicConfigKey] = &[
-    TopicConfigKey {
-        name: "cleanup.policy",
-        kind: ConfigKind::List,
-        broker_keys: &["log.cleanup.policy"],
-        documentation: "whether old segments are deleted (delete), compacted by key (compact) or both; an empty list keeps everything",
-        expected: "a comma-separated list of delete and compact",
-        take: |values, text| {
-            let (policy, written) = text::cleanup_policy(text)?;
-            values.cleanup_policy = policy;
-            Some(written)
-        },
-        show: |values| text::show_cleanup_policy(values.cleanup_policy),
-    },
-    value!(
-        Int "compression.gzip.level", gzip_level, text::gzip_level, |level: i32| level.to_string(),
-        "a whole number from 1 to 9, or -1", ["compression.gzip.level"],
-        "the compression level for compression.type=gzip; -1 for gzip's default"
-    ),
-    number!(
-        Int "compression.lz4.level", lz4_level: i32, 1..=17, ["compression.lz4.level"],
-        "the compression level for compression.type=lz4"
-    ),
-    value!(
-        Text "compression.type", compression, text::compression, text::show_compression,
-        "producer, uncompressed, gzip, snappy, lz4 or zstd", ["compression.type"],
-        "the codec of stored batches; producer keeps the producer's codec, and any other value recompresses batches"
-    ),
-    TopicConfigKey {
-        expected: "a whole number from -131072 to 22",
-        ..number!(
-            Int "compression.zstd.level", zstd_level: i32, -131_072..=22, ["compression.zstd.level"],
-            "the compression level for compression.type=zstd"
-        )
-    },
-    number!(
-        Long "delete.retention.ms", delete_retention_ms: i64, 0.., ["log.cleaner.delete.retention.ms"],
-        "how long compaction keeps tombstones"
-    ),
-    kept!(
-        Boolean "errors.deadletterqueue.group.enable" = "false", any_boolean, "true or false",
-        "whether share groups may write their dead letters to the topic"
-    ),
-    number!(
-        Long "file.delete.delay.ms", file_delete_delay_ms: i64, 0.., ["log.segment.delete.delay.ms"],
-        "how long the files of a deleted segment stay on disk"
-    ),
-    number!(
-        Long "flush.messages", flush_messages: i64, 1.., ["log.flush.interval.messages"],
-        "the number of records after which a log is synced; acknowledged records are always synced unless log.durability=async"
-    ),
-    number!(
-        Long "flush.ms", flush_ms: i64, 0.., ["log.flush.interval.ms"],
-        "the time after which a log is synced; acknowledged records are always synced unless log.durability=async"
-    ),
-    kept!(
-        List "follower.replication.throttled.replicas" = "", text::throttled_replicas,
-        "comma-separated partition:broker pairs, or *", "no effect: replication is not supported"
-    ),
-    number!(
-        Int "index.interval.bytes", index_interval_bytes: u32, 0.., ["log.index.interval.bytes"],
-        "the number of log bytes between offset index entries"
-    ),
-    kept!(
-        List "leader.replication.throttled.replicas" = "", text::throttled_replicas,
-        "comma-separated partition:broker pairs, or *", "no effect: replication is not supported"
-    ),
-    kept!(
-        Long "local.retention.bytes" = "-2", from_minus_2, "a whole number of at least -2",
-        "no effect: tiered storage is not supported"
-    ),
-    kept!(
-        Long "local.retention.ms" = "-2", from_minus_2, "a whole number of at least -2",
-        "no effect: tiered storage is not supported"
-    ),
-    number!(
-        Long "max.compaction.lag.ms", max_compaction_lag_ms: i64, 1.., ["log.cleaner.max.compaction.lag.ms"],
-        "the maximum time that a record stays ineligible for compaction"
-    ),
-    TopicConfigKey {
-        expected: "a whole number from 1 to 2147483639",
-        ..number!(
-            Int "max.decompressed.message.bytes", decompressed_bytes_max: usize, 1..=2_147_483_639,
-            ["max.decompressed.message.bytes"], "the maximum size in bytes of a record batch after decompression"
-        )
-    },
-    number!(Int "max.message.bytes", batch_bytes_max: usize, 0.., ["message.max.bytes"], "the maximum size in bytes of a record batch"),
-    number!(
-        Long "message.timestamp.after.max.ms", timestamp_after_ms_max: i64, 0..,
-        ["log.message.timestamp.after.max.ms"], "how much later than the broker's clock a record's timestamp may be"
-    ),
-    number!(
-        Long "message.timestamp.before.max.ms", timestamp_before_ms_max: i64, 0..,
-        ["log.message.timestamp.before.max.ms"], "how much earlier than the broker's clock a record's timestamp may be"
-    ),
-    value!(
-        Text "message.timestamp.type", timestamp_type, text::timestamp_type, text::show_timestamp_type,
-        "CreateTime or LogAppendTime", ["log.message.timestamp.type"],
-        "the source of record timestamps: the producer (CreateTime) or the broker (LogAppendTime)"
-    ),
-    value!(
-        Double "min.cleanable.dirty.ratio", min_cleanable_dirty_ratio, text::fraction, text::show_fraction,
-        "a number from 0 to 1", ["log.cleaner.min.cleanable.ratio"], "the ratio of uncompacted bytes at which a log is compacted"
-    ),
-    number!(
-        Long "min.compaction.lag.ms", min_compaction_lag_ms: i64, 0.., ["log.cleaner.min.compaction.lag.ms"],
-        "the minimum time that a record stays uncompacted"
-    ),
-    number!(
-        Int "min.insync.replicas", min_insync_replicas: i32, 1.., ["min.insync.replicas"],
-        "the number of in-sync replicas that a write with acks=all needs in a replica set, where it defaults to cluster.size minus 1; no effect on a single node"
-    ),
-    value!(
-        Boolean "preallocate", preallocate, text::boolean, |wanted: bool| wanted.to_string(), "true or false",
-        ["log.preallocate"], "whether segment files are created at full size; the broker always allocates space ahead of writes"
-    ),
-    kept!(
-        Long "remote.copy.lag.bytes" = "-1", from_minus_1, "a whole number of at least -1",
-        "no effect: tiered storage is not supported"
-    ),
-    kept!(
-        Long "remote.copy.lag.ms" = "0", from_minus_1, "a whole number of at least -1",
-        "no effect: tiered storage is not supported"
-    ),
-    kept!(
-        Boolean "remote.log.copy.disable" = "false", any_boolean, "true or false",
-        "no effect: tiered storage is not supported"
-    ),
-    kept!(
-        Boolean "remote.log.delete.on.disable" = "false", any_boolean, "true or false",
-        "no effect: tiered storage is not supported"
-    ),
-    kept!(
-        Boolean "remote.storage.enable" = "false", never, "false, because tiered storage is not supported",
-        "whether tiered storage is enabled; only false is accepted"
-    ),
-    TopicConfigKey {
-        expected: "a whole number; a negative value means no limit",
-        ..number!(
-            Long "retention.bytes", retention_bytes: i64, -9_223_372_036_854_775_808.., ["log.retention.bytes"],
-            "the size in bytes above which a partition's old segments are deleted; -1 for no limit"
-        )
-    },
-    number!(
-        Long "retention.ms", retention_ms: i64, -1..,
-        ["log.retention.ms", "log.retention.minutes", "log.retention.hours"],
-        "the retention time in milliseconds; -1 for no limit"
-    ),
-    number!(
-        Int "segment.bytes", segment_bytes: u64, 14.., ["log.segment.bytes"], "the size in bytes at which a new segment is rolled"
-    ),
-    number!(
-        Int "segment.index.bytes", segment_index_bytes: u32, 4.., ["log.index.size.max.bytes"],
-        "the index size in bytes at which a new segment is rolled"
-    ),
-    number!(
-        Long "segment.jitter.ms", segment_jitter_ms: i64, 0.., ["log.roll.jitter.ms", "log.roll.jitter.hours"],
-        "the maximum jitter subtracted from segment.ms, so that segments do not all roll at once"
-    ),
-    number!(
-        Long "segment.ms", segment_ms: i64, 1.., ["log.roll.ms", "log.roll.hours"],
-        "the age in milliseconds at which a new segment is rolled"
-    ),
-    value!(
-        Boolean "unclean.leader.election.enable", unclean_leader_election, text::boolean,
-        |wanted: bool| wanted.to_string(), "true or false", ["unclean.leader.election.enable"],
-        "whether an out-of-sync member of a replica set may become the leader, which loses records; only the broker's setting has an effect"
-    ),
+const CODECS: [(&str, Option<Compression>); 6] = [
+    ("producer", None),
+    ("uncompressed", Some(Compression::None)),
+    ("gzip", Some(Compression::Gzip)),
+    ("snappy", Some(Compression::Snappy)),
+    ("lz4", Some(Compression::Lz4)),
+    ("zstd", Some(Compression::Zstd)),
 ];
 
-/// The key of a name that is known to be in the table: else this does not compile.
-pub(crate) const fn topic_config_key(name: &str) -> &'static TopicConfigKey {
-    let mut index = 0;
-    while index < TOPIC_CONFIG_KEYS.len() {
-        if is_same(TOPIC_CONFIG_KEYS[index].name.as_bytes(), name.as_bytes()) {
-            return &TOPIC_CONFIG_KEYS[index];
-        }
-        index += 1;
-    }
-    panic!("no topic setting of this name")
+const TIMESTAMP_TYPES: [(&str, TimestampType); 2] =
+    [("CreateTime", TimestampType::CreateTime), ("LogAppendTime", TimestampType::LogAppendTime)];
+
+/// A ratio, which is shown as Java writes it: always with a point.
+pub(in crate::config) fn fraction() -> Parser<f64> {
+    let parse = |text: &str| text.parse::<f64>().ok().filter(|number| (0.0..=1.0).contains(number));
+    Parser::new(Double, "a number from 0 to 1", parse).shown(|number| format!("{number:?}"))
 }
 
-const fn is_same(left: &[u8], right: &[u8]) -> bool {
-    let mut index = 0;
-    while index < left.len() && index < right.len() && left[index] == right[index] {
-        index += 1;
-    }
-    index == left.len() && index == right.len()
+fn replicas() -> Parser<String> {
+    Parser::new(List, "comma-separated partition:broker pairs, or *", text::throttled_replicas)
+}
+
+/// Stores a value, and returns it as Kafka writes it back: a list keeps its order. Returns `None` if it is not valid.
+pub(crate) fn take(key: &TopicConfigKey, values: &mut TopicValues, value: &str) -> Option<String> {
+    let written = key.set(values, value).ok()?;
+    if key.kind == List { text::list(value).map(|parts| parts.join(",")) } else { Some(written) }
 }

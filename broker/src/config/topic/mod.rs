@@ -16,7 +16,9 @@ use pillion_wire::records::{Compression, TimestampType};
 use thiserror::Error;
 
 pub(crate) use change::{ConfigChange, NotAList};
-pub(crate) use keys::{ConfigKind, TOPIC_CONFIG_KEYS, TopicConfigKey, topic_config_key};
+pub(super) use keys::fraction;
+pub(crate) use keys::{TOPIC_CONFIG_KEYS, TopicConfigKey, take};
+pub(crate) use pillion_settings::Kind as ConfigKind;
 pub(crate) use text::list;
 pub(crate) use values::{CleanupPolicy, TopicValues};
 
@@ -97,10 +99,10 @@ impl TopicConfig {
         for (name, value) in entries {
             let (name, value) = (name.as_ref(), value.as_ref());
             let key = find(name).ok_or_else(|| TopicConfigError::UnknownKey(name.to_owned()))?;
-            let taken = (key.take)(&mut config.values, value.trim()).ok_or_else(|| TopicConfigError::InvalidValue {
+            let taken = take(key, &mut config.values, value).ok_or_else(|| TopicConfigError::InvalidValue {
                 key: key.name,
                 value: value.to_owned(),
-                expected: key.expected,
+                expected: key.reported(),
             })?;
             config.entries.insert(key.name, taken);
         }
@@ -112,7 +114,7 @@ impl TopicConfig {
         let mut values = *defaults;
         for (name, value) in &self.entries {
             if let Some(key) = find(name) {
-                (key.take)(&mut values, value);
+                take(key, &mut values, value);
             }
         }
         Self { entries: self.entries.clone(), values }
@@ -171,7 +173,7 @@ pub(crate) const DEAD_LETTERS_ENABLED: &str = "errors.deadletterqueue.group.enab
 
 /// The key of a name.
 fn find(name: &str) -> Option<&'static TopicConfigKey> {
-    TOPIC_CONFIG_KEYS.iter().find(|key| key.name == name)
+    TOPIC_CONFIG_KEYS.find(name)
 }
 
 /// Values read as they are.

@@ -80,13 +80,13 @@ fn a_codec_without_a_level_set_has_its_own() {
 
 #[test]
 fn every_default_is_a_value_of_its_key() {
-    for key in TOPIC_CONFIG_KEYS {
-        let default = (key.show)(&TopicValues::default());
+    for key in TOPIC_CONFIG_KEYS.rows() {
+        let default = key.show(&TopicValues::default());
         let mut values = TopicValues::default();
-        assert_eq!((key.take)(&mut values, &default).as_deref(), Some(default.as_str()), "{}", key.name);
+        assert_eq!(take(key, &mut values, &default).as_deref(), Some(default.as_str()), "{}", key.name);
         assert_eq!(values, TopicValues::default(), "{}", key.name);
     }
-    assert!(TOPIC_CONFIG_KEYS.windows(2).all(|pair| pair[0].name < pair[1].name), "by name, each once");
+    assert!(TOPIC_CONFIG_KEYS.rows().is_sorted_by(|one, next| one.name < next.name), "by name, each once");
 }
 
 #[test]

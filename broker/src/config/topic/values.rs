@@ -4,6 +4,7 @@
 
 use pillion_wire::records::{Compression, TimestampType};
 
+use super::TOPIC_CONFIG_KEYS;
 use crate::config::Volume;
 
 /// What happens to old records (`cleanup.policy`). Neither: they stay for ever.
@@ -54,44 +55,38 @@ pub(crate) struct TopicValues {
     pub(super) zstd_level: i32,
 }
 
-/// Kafka's default level of each codec that has levels.
-const LEVELS: (i32, i32, i32) = (-1, 9, 3);
-
 impl Default for TopicValues {
     fn default() -> Self {
-        const WEEK_MS: i64 = 7 * 24 * 60 * 60 * 1000;
-        let (gzip_level, lz4_level, zstd_level) = LEVELS;
-        Self {
-            // 1 MiB and a batch's overhead.
-            batch_bytes_max: 1_048_588,
-            cleanup_policy: CleanupPolicy { delete: true, compact: false },
+        TOPIC_CONFIG_KEYS.with_defaults(Self {
+            batch_bytes_max: 0,
+            cleanup_policy: CleanupPolicy { delete: false, compact: false },
             compression: None,
-            decompressed_bytes_max: 2_147_483_639,
-            delete_retention_ms: 24 * 60 * 60 * 1000,
-            file_delete_delay_ms: 60_000,
-            flush_messages: i64::MAX,
-            flush_ms: i64::MAX,
-            gzip_level,
-            index_interval_bytes: 4096,
-            lz4_level,
-            max_compaction_lag_ms: i64::MAX,
-            min_cleanable_dirty_ratio: 0.5,
+            decompressed_bytes_max: 0,
+            delete_retention_ms: 0,
+            file_delete_delay_ms: 0,
+            flush_messages: 0,
+            flush_ms: 0,
+            gzip_level: 0,
+            index_interval_bytes: 0,
+            lz4_level: 0,
+            max_compaction_lag_ms: 0,
+            min_cleanable_dirty_ratio: 0.0,
             min_compaction_lag_ms: 0,
-            min_insync_replicas: 1,
+            min_insync_replicas: 0,
             preallocate: false,
-            retention_bytes: -1,
-            retention_ms: WEEK_MS,
-            segment_bytes: 1 << 30,
-            segment_index_bytes: 10 << 20,
+            retention_bytes: 0,
+            retention_ms: 0,
+            segment_bytes: 0,
+            segment_index_bytes: 0,
             segment_jitter_ms: 0,
-            segment_ms: WEEK_MS,
-            timestamp_after_ms_max: 60 * 60 * 1000,
-            timestamp_before_ms_max: i64::MAX,
+            segment_ms: 0,
+            timestamp_after_ms_max: 0,
+            timestamp_before_ms_max: 0,
             timestamp_type: TimestampType::CreateTime,
             unclean_leader_election: false,
             volume: Volume::default(),
-            zstd_level,
-        }
+            zstd_level: 0,
+        })
     }
 }
 
@@ -99,7 +94,7 @@ impl TopicValues {
     /// The level of the codec set; `None` where it has none or its own default is meant.
     pub(super) fn compression_level(&self) -> Option<i32> {
         match self.compression? {
-            Compression::Gzip => Some(self.gzip_level).filter(|level| *level != LEVELS.0),
+            Compression::Gzip => Some(self.gzip_level).filter(|level| *level != -1),
             Compression::Lz4 => Some(self.lz4_level),
             Compression::Zstd => Some(self.zstd_level),
             Compression::None | Compression::Snappy => None,

@@ -19,7 +19,7 @@ fn index(acls: impl IntoIterator<Item = Acl>) -> AclIndex {
 }
 
 fn access(acls: &[Acl], allow_if_no_acl: bool, principal: &Principal) -> Access {
-    let mut settings = AuthorizationSettings::default();
+    let mut settings = crate::BrokerConfig::new("", "").authorization;
     (settings.allow_if_no_acl, settings.super_users) =
         (allow_if_no_acl, vec!["User:root".into(), "Group:alice".into()]);
     let authorizer = Arc::new(Authorizer::new(&settings, Account::default()));

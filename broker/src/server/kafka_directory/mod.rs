@@ -22,7 +22,7 @@ use uuid::Uuid;
 
 use crate::metadata::catalogue::{Catalogue, CatalogueError, ConfigEntry, EncodedEntries, TopicRecord};
 
-use crate::config::topic::{TOPIC_CONFIG_KEYS, TopicConfig, TopicValues};
+use crate::config::topic::{TOPIC_CONFIG_KEYS, TopicConfig, TopicValues, take};
 use crate::storage::disk::Disk;
 use crate::storage::log::format::{leader_epoch_checkpoint, partition_metadata};
 use crate::storage::names::check_topic_name;
@@ -258,16 +258,16 @@ impl Directory<'_> {
             }
         }
         let node = self.node_id.to_string();
-        for key in TOPIC_CONFIG_KEYS {
+        for key in TOPIC_CONFIG_KEYS.rows() {
             let of_broker = |name: &str| {
                 let settings = self.image.settings(RESOURCE_BROKER, name);
-                settings.filter(|(name, _)| key.broker_keys.first() == Some(name)).map(|(_, value)| value).last()
+                settings.filter(|(name, _)| key.fallbacks.first() == Some(name)).map(|(_, value)| value).last()
             };
             let Some(value) = of_broker(&node).or_else(|| of_broker("")) else { continue };
             let is_set = entries.iter().any(|entry| entry.name == key.name);
             let mut values = *self.defaults;
-            let taken = (key.take)(&mut values, value.trim());
-            if let Some(value) = taken.filter(|value| !is_set && *value != (key.show)(self.defaults)) {
+            let taken = take(key, &mut values, value);
+            if let Some(value) = taken.filter(|value| !is_set && *value != key.show(self.defaults)) {
                 entries.push(entry(key.name, &value));
             }
         }

@@ -20,7 +20,7 @@ use super::value::Value;
 use crate::catalog::{ColumnDetails, TypeCatalog, TypeKind};
 use crate::postgres::pgoutput::Column;
 use codec::Codec;
-pub(crate) use options::TypeOptions;
+pub(crate) use options::{SETTINGS, TypeOptions};
 
 /// A value that its column's schema cannot hold. The message never contains the value.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]

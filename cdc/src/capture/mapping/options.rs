@@ -1,5 +1,7 @@
 //! The options that choose how a PostgreSQL type is represented. They have Debezium's names and defaults.
 
+use pillion_settings::{Setting, Table, choice_in_any_case as any_case, field, number};
+
 use crate::capture::json::DecimalFormat;
 use crate::router::OptionError;
 
@@ -34,8 +36,8 @@ pub(super) enum BinaryMode {
     Hex,
 }
 
-/// The type modes of a connector.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// The type modes of a connector. `Default` is a blank value, to which [`SETTINGS`] adds the defaults.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct TypeOptions {
     pub(super) decimal: DecimalMode,
     pub(super) time: TimeMode,
@@ -46,58 +48,38 @@ pub(crate) struct TypeOptions {
     pub(crate) decimal_format: DecimalFormat,
 }
 
-impl Default for TypeOptions {
-    fn default() -> TypeOptions {
-        TypeOptions {
-            decimal: DecimalMode::default(),
-            time: TimeMode::default(),
-            binary: BinaryMode::default(),
-            is_interval_string: false,
-            is_hstore_map: false,
-            money_fraction_digits: 2,
-            decimal_format: DecimalFormat::default(),
-        }
-    }
-}
+type Row = Setting<TypeOptions, OptionError>;
 
-impl TypeOptions {
-    /// Sets one option and returns whether `name` is one of these. As in Debezium, values ignore case.
-    pub(crate) fn set(&mut self, name: &str, value: &str) -> Result<bool, OptionError> {
-        let invalid = |expected| Err(OptionError::Value { name: name.to_owned(), value: value.to_owned(), expected });
-        match (name, value.trim().to_ascii_lowercase().as_str()) {
-            ("decimal.handling.mode", "precise") => self.decimal = DecimalMode::Precise,
-            ("decimal.handling.mode", "double") => self.decimal = DecimalMode::Double,
-            ("decimal.handling.mode", "string") => self.decimal = DecimalMode::String,
-            ("decimal.handling.mode", _) => return invalid("precise, double or string"),
-            ("time.precision.mode", "adaptive") => self.time = TimeMode::Adaptive,
-            ("time.precision.mode", "adaptive_time_microseconds") => self.time = TimeMode::AdaptiveTimeMicroseconds,
-            ("time.precision.mode", "connect") => self.time = TimeMode::Connect,
-            ("time.precision.mode", "isostring") => self.time = TimeMode::IsoString,
-            ("time.precision.mode", "microseconds") => self.time = TimeMode::Microseconds,
-            ("time.precision.mode", "nanoseconds") => self.time = TimeMode::Nanoseconds,
-            ("time.precision.mode", _) => {
-                return invalid(
-                    "adaptive, adaptive_time_microseconds, connect, isostring, microseconds or nanoseconds",
-                );
-            }
-            ("binary.handling.mode", "bytes") => self.binary = BinaryMode::Bytes,
-            ("binary.handling.mode", "base64") => self.binary = BinaryMode::Base64,
-            ("binary.handling.mode", "base64-url-safe") => self.binary = BinaryMode::Base64UrlSafe,
-            ("binary.handling.mode", "hex") => self.binary = BinaryMode::Hex,
-            ("binary.handling.mode", _) => return invalid("bytes, base64, base64-url-safe or hex"),
-            ("interval.handling.mode", mode @ ("numeric" | "string")) => self.is_interval_string = mode == "string",
-            ("interval.handling.mode", _) => return invalid("numeric or string"),
-            ("hstore.handling.mode", mode @ ("json" | "map")) => self.is_hstore_map = mode == "map",
-            ("hstore.handling.mode", _) => return invalid("json or map"),
-            ("money.fraction.digits", digits) => match digits.parse() {
-                Ok(digits @ 0..=10) => self.money_fraction_digits = digits,
-                _ => return invalid("a number from 0 to 10"),
-            },
-            ("decimal.format", "base64") => self.decimal_format = DecimalFormat::Base64,
-            ("decimal.format", "numeric") => self.decimal_format = DecimalFormat::Numeric,
-            ("decimal.format", _) => return invalid("base64 or numeric"),
-            _ => return Ok(false),
-        }
-        Ok(true)
-    }
-}
+/// As in Debezium, values ignore case.
+#[rustfmt::skip]
+pub(crate) static SETTINGS: Table<TypeOptions, OptionError> = Table::new(|| vec![
+    Row::new("decimal.handling.mode", any_case(&[("precise", DecimalMode::Precise), ("double", DecimalMode::Double), ("string", DecimalMode::String)]),
+        "", field!(decimal), "the form of numeric and money values; default: precise"),
+    Row::new("time.precision.mode", any_case(&TIME_MODES), "", field!(time),
+        "the form of dates, times and timestamps without a time zone; default: adaptive"),
+    Row::new("interval.handling.mode", any_case(&[("numeric", false), ("string", true)]),
+        "numeric", field!(is_interval_string), "the form of intervals: microseconds or ISO 8601 text"),
+    Row::new("binary.handling.mode", any_case(&BINARY_MODES), "bytes", field!(binary), "the form of bytea values"),
+    Row::new("hstore.handling.mode", any_case(&[("json", false), ("map", true)]), "json", field!(is_hstore_map),
+        "the form of hstore values"),
+    Row::new("money.fraction.digits", number(0..=10).expecting("0 to 10").reporting("a number from 0 to 10"),
+        "2", field!(money_fraction_digits), "the scale of money values"),
+    Row::new("decimal.format", any_case(&[("base64", DecimalFormat::Base64), ("numeric", DecimalFormat::Numeric)]),
+        "base64", field!(decimal_format), "the JSON form of a precise decimal in a value, as in Kafka's JsonConverter"),
+]);
+
+const TIME_MODES: [(&str, TimeMode); 6] = [
+    ("adaptive", TimeMode::Adaptive),
+    ("adaptive_time_microseconds", TimeMode::AdaptiveTimeMicroseconds),
+    ("connect", TimeMode::Connect),
+    ("isostring", TimeMode::IsoString),
+    ("microseconds", TimeMode::Microseconds),
+    ("nanoseconds", TimeMode::Nanoseconds),
+];
+
+const BINARY_MODES: [(&str, BinaryMode); 4] = [
+    ("bytes", BinaryMode::Bytes),
+    ("base64", BinaryMode::Base64),
+    ("base64-url-safe", BinaryMode::Base64UrlSafe),
+    ("hex", BinaryMode::Hex),
+];

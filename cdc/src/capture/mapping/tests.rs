@@ -49,9 +49,9 @@ fn catalog() -> TypeCatalog {
 fn mapper(declared: &str, settings: &str, default: Option<&str>) -> ColumnMapper {
     let (name, modifier) = declared.trim_end_matches(')').split_once('(').unwrap_or((declared, "-1"));
     let (type_id, type_modifier) = (type_id(name), modifier.parse().unwrap());
-    let mut options = TypeOptions::default();
+    let mut options = SETTINGS.with_defaults(TypeOptions::default());
     for (name, value) in settings.split(' ').filter_map(|setting| setting.split_once('=')) {
-        assert_eq!(options.set(name, value), Ok(true));
+        SETTINGS.find(name).unwrap().set(&mut options, value).unwrap();
     }
     let details = ColumnDetails { type_id, type_modifier, default: default.map(str::to_owned), ..Default::default() };
     ColumnMapper::new(&Column { name: "c".into(), type_id, type_modifier }, Some(&details), &catalog(), &options)
@@ -328,14 +328,6 @@ fn a_column_keeps_its_schema_when_the_catalog_has_a_newer_type() {
     let mapper = ColumnMapper::new(&column, None, &catalog(), &TypeOptions::default());
     assert_eq!(*mapper.schema(), Schema::new(Kind::Int32).optional());
     assert_eq!(mapper.zero(), Value::Null);
-}
-
-#[test]
-fn an_invalid_mode_is_refused_by_name() {
-    let mut options = TypeOptions::default();
-    let message = options.set("decimal.handling.mode", "exact").unwrap_err().to_string();
-    assert_eq!(message, "decimal.handling.mode = `exact`: expected precise, double or string");
-    assert_eq!(options.set("topic.prefix", "shop"), Ok(false));
 }
 
 /// Whether `value` is an instance of `schema`, which both encoders rely on.

@@ -35,7 +35,7 @@ use crate::catalog::{CapturedTable, UniqueIndex};
 use crate::postgres::TableName;
 use crate::postgres::pgoutput::{Cell, Change, Column};
 use options::Mode;
-pub(crate) use options::SnapshotOptions;
+pub(crate) use options::{SETTINGS, SnapshotOptions};
 pub(crate) use request::{REQUEST_PREFIX, Request};
 pub(crate) use state::{Key, KeyOrder, State};
 use state::{Position, Scan};

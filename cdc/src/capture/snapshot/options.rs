@@ -1,5 +1,7 @@
 //! The options of table snapshots.
 
+use pillion_settings::{Kind, Parser, Setting, Table, choice_in_any_case, field, number};
+
 use crate::router::OptionError;
 
 /// `snapshot.mode`.
@@ -21,27 +23,30 @@ pub(crate) struct SnapshotOptions {
     pub(crate) chunk_rows_max: Option<usize>,
 }
 
-impl SnapshotOptions {
-    /// Sets one option and returns whether `name` is one of these.
-    pub(crate) fn set(&mut self, name: &str, value: &str) -> Result<bool, OptionError> {
-        let invalid = |expected| Err(OptionError::Value { name: name.to_owned(), value: value.to_owned(), expected });
-        match (name, value.trim().to_ascii_lowercase().as_str()) {
-            // Debezium has removed the last name of each list, but older configurations have it.
-            ("snapshot.mode", "initial" | "exported") => self.mode = Mode::Initial,
-            ("snapshot.mode", "no_data" | "never") => self.mode = Mode::NoData,
-            ("snapshot.mode", "initial_only") => self.mode = Mode::InitialOnly,
-            ("snapshot.mode", _) => {
-                return invalid("initial, initial_only or no_data. Use `pillion cdc snapshot` to repeat a snapshot");
-            }
-            ("incremental.snapshot.chunk.size", rows) => match rows.parse() {
-                Ok(rows @ 1..) => self.chunk_rows_max = Some(rows),
-                _ => return invalid("a positive number of rows"),
-            },
-            _ => return Ok(false),
-        }
-        Ok(true)
-    }
+type Row = Setting<SnapshotOptions, OptionError>;
 
+#[rustfmt::skip]
+pub(crate) static SETTINGS: Table<SnapshotOptions, OptionError> = Table::new(|| vec![
+    Row::new("snapshot.mode", mode(), "initial", field!(mode),
+        "whether a table's existing rows are published when it is first captured; initial_only publishes no changes after that"),
+    Row::new("incremental.snapshot.chunk.size", rows(), "", field!(chunk_rows_max),
+        "the maximum number of rows that a snapshot reads at a time; chunks are also limited in bytes"),
+]);
+
+fn mode() -> Parser<Mode> {
+    let current = [("initial", Mode::Initial), ("initial_only", Mode::InitialOnly), ("no_data", Mode::NoData)];
+    // Debezium has removed these names, but older configurations have them.
+    let removed = [("exported", Mode::Initial), ("never", Mode::NoData)];
+    choice_in_any_case(&[&current[..], &removed[..]].concat())
+        .expecting("initial, initial_only or no_data")
+        .reporting("initial, initial_only or no_data. Use `pillion cdc snapshot` to repeat a snapshot")
+}
+
+fn rows() -> Parser<Option<usize>> {
+    number(1..=i128::MAX).kind(Kind::Int).expecting("1 or more").reporting("a positive number of rows").optional()
+}
+
+impl SnapshotOptions {
     /// Whether tables are snapshotted without a request.
     pub(crate) fn reads_tables(&self) -> bool {
         self.mode != Mode::NoData

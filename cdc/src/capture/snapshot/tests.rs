@@ -321,7 +321,7 @@ fn a_scan_is_repeated_if_too_many_keys_wait_to_be_read() {
 fn a_table_is_snapshotted_when_its_topic_may_lack_rows() {
     let start = |mode: &str, stored: &str, tables: &[CapturedTable], is_taken_over| {
         let mut options = SnapshotOptions::default();
-        assert_eq!(options.set("snapshot.mode", mode), Ok(true));
+        super::SETTINGS.find("snapshot.mode").unwrap().set(&mut options, mode).unwrap();
         let mut started = Snapshotter::new(&options, State::decode(stored).unwrap_or_default(), tables, is_taken_over);
         (started.next_read(Duration::ZERO).is_some(), started.take_state().unwrap())
     };

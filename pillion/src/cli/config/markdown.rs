@@ -48,9 +48,9 @@ fn write_section(page: &mut String, title: &str, words: &str, is_listed: impl Fn
 
 fn row(key: &Key) -> String {
     let change = super::change(key.change);
-    let default = key.default.map_or_else(String::new, |default| format!("`{default}`"));
+    let default = key.default_value().map_or_else(String::new, |default| format!("`{default}`"));
     let cell = |text: &str| text.replace('|', "\\|");
-    format!("| `{}` | {} | {default} | {change} | {} |\n", key.name, cell(key.expected), cell(key.purpose))
+    format!("| `{}` | {} | {default} | {change} | {} |\n", key.name, cell(&key.expected), cell(key.documentation))
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! The keys' names in the environment: `PILLION_NUM_PARTITIONS` for `num.partitions`.
 
-use super::capture::{is_mask, mask_of_variable};
+use pillion_cdc::internal::is_mask;
+
 use super::{
     BOOTSTRAP_SERVERS, CLUSTER_POSTGRES, KEYS, LISTENERS, LOG_DIRS, POSTGRES_URL, TABLE_INCLUDE_LIST, find, nearest,
 };
@@ -73,6 +74,20 @@ pub(crate) fn variable(name: &str) -> Variable {
         None if OTHER_VARIABLES.contains(&name) || is_service_link(name) => Variable::Ignored,
         None => Variable::Unknown,
     }
+}
+
+/// The mask that a variable's name stands for, without its prefix. A salt is taken as it is written.
+pub(in crate::config) fn mask_of_variable(name: &str) -> Option<String> {
+    let key = match name.strip_prefix("COLUMN_MASK_HASH_V2_").and_then(|rest| rest.split_once("_WITH_SALT_")) {
+        Some((algorithm, salt)) => {
+            let algorithm = algorithm.replace("512_256", "512/256").replace('_', "-");
+            format!("column.mask.hash.v2.{algorithm}.with.salt.{salt}")
+        }
+        // Lowering the case of a salt would change every hash.
+        None if name.to_ascii_uppercase().starts_with("COLUMN_MASK_HASH_") => return None,
+        None => name.to_ascii_lowercase().replace('_', "."),
+    };
+    is_mask(&key).then_some(key)
 }
 
 /// Kubernetes and old Docker links put `PILLION_SERVICE_HOST`, `PILLION_PORT_9092_TCP_ADDR` and the like into every pod

@@ -1,20 +1,16 @@
 //! The broker's TLS and SASL keys, which may have a listener's prefix, and some of which the connector has too.
 
-use std::sync::LazyLock;
-
-use pillion_broker::{BrokerConfig, SettingDescription};
+use pillion_broker::BrokerConfig;
+use pillion_broker::internal::security_settings;
 use pillion_client::SecurityConfig;
 
 /// The start of a key for one listener: `listener.name.LISTENER.[MECHANISM.]KEY`.
 const PREFIX: &str = "listener.name.";
 
-/// The keys without prefixes.
-pub(super) static DESCRIBED: LazyLock<Vec<SettingDescription>> = LazyLock::new(BrokerConfig::described_security);
-
 /// The key without its prefixes, if it is a TLS or SASL key that has an effect on the broker.
 pub(in crate::config) fn base(key: &str) -> Option<&'static str> {
     let is_base = |name: &&str| key.strip_suffix(*name).is_some_and(|rest| rest.is_empty() || rest.ends_with('.'));
-    DESCRIBED.iter().map(|setting| setting.key).find(is_base).filter(|_| BrokerConfig::is_security_key(key))
+    security_settings().map(|setting| setting.name).find(is_base).filter(|_| BrokerConfig::is_security_key(key))
 }
 
 /// The listener's name in a key, if it has one.

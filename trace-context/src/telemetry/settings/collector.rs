@@ -7,6 +7,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use pillion_settings::masking::Secrets;
+
 use super::values::{Endpoint, Environment};
 use crate::redact;
 
@@ -78,8 +80,7 @@ impl CollectorSettings {
         // The last word is the token of `Bearer <token>`. Shorter values are flags and tenant numbers.
         const SECRET_BYTES_MIN: usize = 6;
         let words = self.headers.iter().flat_map(|(_, value)| [value.as_str(), value.rsplit(' ').next().unwrap_or("")]);
-        let secrets = words.filter(|word| word.len() >= SECRET_BYTES_MIN);
-        secrets.fold(text.to_owned(), |text, secret| text.replace(secret, redact::MASK))
+        Secrets::known(words.filter(|word| word.len() >= SECRET_BYTES_MIN)).mask(text)
     }
 }
 

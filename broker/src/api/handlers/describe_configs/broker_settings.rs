@@ -6,20 +6,11 @@ use pillion_wire::messages::describe_configs::{DescribeConfigsResourceResult, De
 
 use super::{source, synonym};
 use crate::api::replica_set::member_count;
-use crate::config::authentication::SecurityKey;
 use crate::config::topic::{ConfigKind, TopicConfigKey};
 use crate::config::{
     BrokerConfig, FIXED_KEYS, Layer, ListenerConfig, Scope, Setting, SettingsInForce, kept, setting, table,
 };
 use crate::state::BrokerState;
-
-/// Settings that hold where another one is unset.
-const FALLBACKS: &[(&str, &[&str])] = &[
-    ("log.retention.minutes", &["log.retention.hours"]),
-    ("log.retention.ms", &["log.retention.minutes", "log.retention.hours"]),
-    ("log.roll.jitter.ms", &["log.roll.jitter.hours"]),
-    ("log.roll.ms", &["log.roll.hours"]),
-];
 
 /// Every setting of a broker.
 pub(crate) struct BrokerSettings {
@@ -38,7 +29,7 @@ impl BrokerSettings {
         let is_set = |setting: &&Setting| {
             [Scope::ThisBroker, Scope::EveryBroker]
                 .iter()
-                .any(|scope| self.settings.entries(*scope).contains_key(setting.key))
+                .any(|scope| self.settings.entries(*scope).contains_key(setting.name))
         };
         let fixed = FIXED_KEYS.iter().map(|key| self.fixed(key));
         let rows = table().chain(kept().filter(is_set)).map(|setting| self.one(setting));
@@ -49,8 +40,7 @@ impl BrokerSettings {
     fn security(&self) -> impl Iterator<Item = DescribeConfigsResourceResult> {
         let settings = &self.settings.config().authentication;
         let given = settings.given().map(|(key, row, value)| (key, row, value, Layer::Start));
-        let default = |row: &SecurityKey| Some(row.default).filter(|value| !value.is_empty());
-        let defaults = settings.defaults().map(move |row| (row.name, row, default(row), Layer::BuiltIn));
+        let defaults = settings.defaults().map(|row| (row.name, row, row.default_value(), Layer::BuiltIn));
         given.chain(defaults).map(|(key, row, value, layer)| {
             let (name, value) = (key.to_owned(), value.map(str::to_owned));
             let own = (layer == Layer::Start || value.is_some()).then(|| DescribeConfigsSynonym {
@@ -65,7 +55,7 @@ impl BrokerSettings {
                 is_sensitive: row.is_secret(),
                 config_source: source(layer),
                 synonyms: own.into_iter().collect(),
-                config_type: row.kind() as i8,
+                config_type: row.kind as i8,
                 documentation: Some(row.documentation.to_owned()),
             }
         })
@@ -89,8 +79,8 @@ impl BrokerSettings {
     /// What a topic's setting falls back to, nearest first. What is built in under another unit's name is told only
     /// beside something that was set, as Kafka does.
     pub(super) fn synonyms_of(&self, key: &TopicConfigKey) -> Vec<DescribeConfigsSynonym> {
-        let said = self.said(key.broker_keys);
-        let own = key.broker_keys.first();
+        let said = self.said(key.fallbacks);
+        let own = key.fallbacks.first();
         let is_only_built_in =
             |one: &DescribeConfigsSynonym| one.source == source(Layer::BuiltIn) && Some(&one.name.as_str()) != own;
         if said.iter().all(is_only_built_in) { Vec::new() } else { said }
@@ -108,11 +98,10 @@ impl BrokerSettings {
     }
 
     fn one(&self, setting: &Setting) -> DescribeConfigsResourceResult {
-        let fallbacks = FALLBACKS.iter().find(|(key, _)| *key == setting.key).map_or(&[][..], |(_, keys)| keys);
-        let keys: Vec<_> = std::iter::once(setting.key).chain(fallbacks.iter().copied()).collect();
+        let keys: Vec<_> = std::iter::once(setting.name).chain(setting.fallbacks.iter().copied()).collect();
         let said = self.said(&keys);
         // What stands before the setting's own name does not hold for it.
-        let synonyms: Vec<_> = said.into_iter().skip_while(|synonym| synonym.name != setting.key).collect();
+        let synonyms: Vec<_> = said.into_iter().skip_while(|synonym| synonym.name != setting.name).collect();
         let first = synonyms.first();
         DescribeConfigsResourceResult {
             value: first.and_then(|first| first.value.clone()),
@@ -173,7 +162,7 @@ fn node_id_layer(config: &BrokerConfig) -> Layer {
 /// What does not depend on who said what.
 fn described(setting: &Setting) -> DescribeConfigsResourceResult {
     DescribeConfigsResourceResult {
-        name: setting.key.to_owned(),
+        name: setting.name.to_owned(),
         read_only: !setting.is_dynamic(),
         config_type: setting.kind as i8,
         documentation: Some(setting.documentation.to_owned()),

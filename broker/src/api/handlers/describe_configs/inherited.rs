@@ -24,9 +24,9 @@ impl Inherited {
             let synonyms = settings.synonyms_of(key);
             // A list is told in the order it was given in.
             let given = synonyms.first().filter(|_| key.kind == ConfigKind::List).and_then(|first| first.value.clone());
-            Self { key, value: given.unwrap_or_else(|| (key.show)(&defaults)), synonyms }
+            Self { key, value: given.unwrap_or_else(|| key.show(&defaults)), synonyms }
         };
-        TOPIC_CONFIG_KEYS.iter().map(inherited).collect()
+        TOPIC_CONFIG_KEYS.rows().map(inherited).collect()
     }
 
     /// The value for a topic whose own value is `set`. A replica set's limits on `min.insync.replicas` are not applied,
