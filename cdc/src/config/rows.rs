@@ -76,7 +76,12 @@ pub fn connector_settings() -> impl Iterator<Item = &'static Description> {
 pub(super) fn unparsable(row: &Description, value: &str) -> ConfigError {
     let syntax = value.trim().parse::<u64>().err().filter(|_| matches!(row.kind, Int | Long));
     let reason = syntax.map_or_else(|| format!("expected {}", row.reported()), |error| error.to_string());
-    ConfigError::Value { name: row.name, value: value.to_owned(), reason }
+    let is_quoted_trimmed = matches!(row.name, "source.mode" | "snapshot" | "poll.interval.ms" | "slot.start.lsn");
+    ConfigError::Value {
+        name: row.name,
+        value: if is_quoted_trimmed { value.trim() } else { value }.to_owned(),
+        reason,
+    }
 }
 
 /// The error for a stored value that is out of range.

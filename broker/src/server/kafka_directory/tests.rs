@@ -304,7 +304,8 @@ fn acls_quotas_credentials_and_group_configs_are_stored_with_the_topics() {
     assert_eq!(acls.iter().map(|(_, acl)| &acl.name).collect::<Vec<_>>(), ["kept"]);
     let credentials = catalogue.entries::<CredentialRecord>(PREFIX).expect("they decode");
     assert_eq!(credentials.iter().map(|(key, _)| key).collect::<Vec<_>>(), ["SCRAM-SHA-512/alice"]);
-    let quotas = crate::security::quotas::Quotas::new(&Default::default(), Default::default());
+    let quotas =
+        crate::security::quotas::Quotas::new(&crate::BrokerConfig::new("", "").authorization, Default::default());
     quotas.load(&catalogue).expect("they decode");
     assert_eq!(quotas.snapshot()[0].1.entries().collect::<Vec<_>>(), [("consumer_byte_rate", 9.0)]);
     let groups = crate::metadata::catalogue::GroupConfigs::default();
