@@ -1,10 +1,12 @@
-//! Parts of the JSON API that `pillion status` reads and prints again. This module is not part of the stable API.
+//! Unstable items for pillion's binary: the settings, and the parts of the JSON API that `pillion status` prints again.
 //!
 //! The command also reads the consoles of earlier releases, so a new field needs `#[serde(default)]`.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+
+pub use crate::config::console_settings;
 
 /// A table that a connector captures.
 #[derive(Debug, Clone, Deserialize, Serialize)]

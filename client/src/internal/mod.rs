@@ -1,4 +1,6 @@
-//! Operations that the command line and the console share. This module is not part of the stable API.
+//! Unstable items for pillion's other crates, such as the operations that the command line and the console share.
 
 pub mod lag;
 pub mod reset;
+
+pub use crate::security::security_settings;
