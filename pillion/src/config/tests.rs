@@ -101,6 +101,17 @@ async fn every_key_has_its_recorded_outcomes() {
     assert!(changed.is_empty(), "these outcomes differ from the record:\n{}\n", changed.join("\n"));
 }
 
+/// These rows only describe their keys, which other code applies.
+#[test]
+fn the_connector_has_the_defaults_that_its_descriptive_rows_declare() {
+    let declared = |name: &str| keys().find(|key| key.name == name).unwrap().default;
+    let config = ConnectorConfig::new("postgresql://localhost/shop".parse().unwrap(), Vec::new());
+    let topic = config.topic_creation.of("any");
+    assert_eq!(config.auto_init.to_string(), declared("auto.init"));
+    assert_eq!(topic.partitions.to_string(), declared("topic.creation.default.partitions"));
+    assert_eq!(topic.replication_factor.to_string(), declared("topic.creation.default.replication.factor"));
+}
+
 #[test]
 fn every_key_is_recorded() {
     let recorded: Vec<_> = recorded().into_iter().filter(|(scope, ..)| scope == "config").collect();
