@@ -28,8 +28,10 @@ jobs:
           rustup toolchain install 1.95 --profile minimal --target "$TARGET"
           rustup default 1.95
       - run: cargo build --release --locked --package pillion --target "$TARGET"
-      # The shop links librdkafka, so it is built for the system's C library.
-      - run: cargo build --release --locked --package pillion-saga --bin shop
+      # The shop is not static, so it is built on Debian 12, as in its image.
+      - run: |
+          docker build --target saga --output saga-image .
+          cp saga-image/usr/local/bin/shop "$RUNNER_TEMP/shop"
       - name: The binary needs no library and answers
         run: |
           file "target/$TARGET/release/pillion" | grep -E 'static(ally|-pie) linked'
@@ -46,7 +48,7 @@ jobs:
         run: |
           name="pillion-${GITHUB_REF_NAME#v}-${{ matrix.machine }}-linux"
           mkdir -p "dist/$name"
-          cp "target/$TARGET/release/pillion" target/release/shop LICENSE README.md CHANGELOG.md "dist/$name"
+          cp "target/$TARGET/release/pillion" "$RUNNER_TEMP/shop" LICENSE README.md CHANGELOG.md "dist/$name"
           cp -r target/package-files "dist/$name/share"
           tar -C dist -czf "dist/$name.tar.gz" "$name"
           rm -r "dist/${name:?}"
