@@ -85,6 +85,7 @@ pub(crate) async fn list(
     let mut found: Vec<Option<ListedOffset>> =
         lookups.iter().map(|(_, partition, offset)| known(*partition, *offset)).collect();
     let mut failures = 0;
+    let mut failure = None;
     loop {
         let missing: Vec<usize> = (0..lookups.len()).filter(|index| found[*index].is_none()).collect();
         if missing.is_empty() {
@@ -92,11 +93,12 @@ pub(crate) async fn list(
             return Ok(names.zip(found.into_iter().flatten()).collect());
         }
         let round = ask_leaders(client, &lookups, &missing, (isolation_level, offline), &mut found);
-        let failure = match tokio::time::timeout(wait.saturating_sub(started.elapsed()), round).await {
+        failure = match tokio::time::timeout(wait.saturating_sub(started.elapsed()), round).await {
             Ok(Ok(())) => continue,
             Ok(Err(error)) if !is_transient(&error) => return Err(error),
             Ok(Err(error)) => Some(error),
-            Err(_) => None,
+            // The deadline has interrupted this attempt, so the previous one has the cause.
+            Err(_) => failure,
         };
         failures += 1;
         let pause = client.connector.backoff.jittered(failures);

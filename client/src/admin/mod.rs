@@ -105,10 +105,11 @@ impl Admin {
         let started = Instant::now();
         let limit = self.client.config.request_timeout;
         let mut failures = 0;
+        let mut last = None;
         loop {
             let asked =
                 tokio::time::timeout(limit.saturating_sub(started.elapsed()), self.ask_once(route, request)).await;
-            let last = match asked {
+            last = match asked {
                 Ok(Ok(response)) => {
                     let code = verdict(&response);
                     if !code.is_retriable() || started.elapsed() >= limit {
@@ -120,7 +121,8 @@ impl Admin {
                 Ok(Err(ClientError::Closed)) => return Err(ClientError::Closed.into()),
                 Ok(Err(ClientError::Connection(error))) if !error.is_retriable() => return Err(error.into()),
                 Ok(Err(error)) => Some(error),
-                Err(_) => None,
+                // The deadline has interrupted this attempt, so the previous one has the cause.
+                Err(_) => last,
             };
             failures += 1;
             let pause = self.client.connector.backoff.jittered(failures);

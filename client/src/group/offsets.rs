@@ -92,6 +92,7 @@ pub(crate) async fn ask<R: Request>(
 ) -> Result<Result<R::Response, ErrorCode>, GroupError> {
     let started = Instant::now();
     let mut failures = 0;
+    let mut failure = None;
     loop {
         let attempt = async {
             let broker = client.coordinators.find(client, CoordinatorKind::Group, group_id).await?;
@@ -107,7 +108,7 @@ pub(crate) async fn ask<R: Request>(
             Ok::<_, ClientError>((response, code))
         };
         let left = wait.saturating_sub(started.elapsed());
-        let failure = match tokio::time::timeout(left, attempt).await {
+        failure = match tokio::time::timeout(left, attempt).await {
             Ok(Ok((response, None))) => return Ok(Ok(response)),
             Ok(Ok((_, Some(code)))) if !code.is_retriable() => return Ok(Err(code)),
             Ok(Ok((_, Some(code)))) => Some(ClientError::Broker { api: R::API, code, message: None }),
@@ -115,7 +116,8 @@ pub(crate) async fn ask<R: Request>(
             Ok(Err(ClientError::Connection(error))) if !error.is_retriable() => return Err(error.into()),
             Ok(Err(ClientError::Closed)) => return Err(ClientError::Closed.into()),
             Ok(Err(error)) => Some(error),
-            Err(_) => None,
+            // The deadline has interrupted this attempt, so the previous one has the cause.
+            Err(_) => failure,
         };
         failures += 1;
         let pause = client.connector.backoff.jittered(failures);

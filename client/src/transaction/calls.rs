@@ -179,13 +179,14 @@ impl Calls {
     ) -> Result<(R::Response, Protocol), CallError> {
         let started = Instant::now();
         let (mut failures, mut collisions) = (0, 0);
+        let mut last = None;
         loop {
             let left = self.max_block.saturating_sub(started.elapsed());
             let attempt = tokio::time::timeout(left, self.attempt(coordinator, versions, &build)).await;
             if self.client.connector.cancelled.is_cancelled() {
                 return Err(CallError::Closed);
             }
-            let last = match attempt {
+            last = match attempt {
                 Ok(Ok((response, protocol, node))) => {
                     let judged = codes(&response).into_iter().map(ErrorCode::from_code);
                     let judged = judged.map(|code| (judge(call, code), code)).max_by_key(|(verdict, _)| *verdict);
@@ -212,7 +213,8 @@ impl Calls {
                     failures += 1;
                     Some(error)
                 }
-                Err(_) => None,
+                // The deadline has interrupted this attempt, so the previous one has the cause.
+                Err(_) => last,
             };
             let pause = match last.as_ref().and_then(ClientError::error_code) {
                 Some(ErrorCode::ConcurrentTransactions) => CONCURRENT_BACKOFF.jittered(collisions),

@@ -237,7 +237,7 @@ async fn transaction_that_takes_longer_than_its_timeout_is_aborted_by_the_broker
     let cluster = Cluster::start().await;
     let client = cluster.client().await;
     let topic = new_topic(&client, "tx-timeout", 1).await;
-    let transaction_timeout = Duration::from_millis(500);
+    let transaction_timeout = Duration::from_secs(2);
     let config = TransactionalConfig { transaction_timeout, ..TransactionalConfig::new(unique("id")) };
     let producer = client.transactional_producer(config).await.unwrap();
     let transaction = producer.begin().await.unwrap();

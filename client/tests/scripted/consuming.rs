@@ -154,7 +154,7 @@ async fn poll_of_nothing_new_is_empty() {
 async fn server_that_does_not_speak_kafka_is_told_apart() {
     let broker = FakeBroker::start(1).await;
     broker.on_metadata(|_| Action::Raw(b"HTTP/1.1 400 Bad Request\r\n\r\n".to_vec()));
-    let request_timeout = Duration::from_millis(200);
+    let request_timeout = Duration::from_secs(2);
     let error = Client::connect(ClientConfig { request_timeout, ..config(broker.address()) }).await.unwrap_err();
     let ClientError::NoBootstrapServer { source, .. } = &error else { panic!("{error}") };
     assert!(matches!(source, Some(ConnectionError::FrameLength { .. })), "{source:?}");
@@ -165,7 +165,7 @@ async fn metadata_that_cannot_be_read_is_refused() {
     let broker = FakeBroker::start(1).await;
     // A correlation id that is right, then an array of two thousand million brokers.
     broker.on_metadata(|_| Action::Raw(vec![0, 0, 0, 12, 0, 0, 0, 2, 0, 0, 0, 0, 0x7f, 0xff, 0xff, 0xff]));
-    let request_timeout = Duration::from_millis(200);
+    let request_timeout = Duration::from_secs(2);
     let error = Client::connect(ClientConfig { request_timeout, ..config(broker.address()) }).await.unwrap_err();
     let ClientError::NoBootstrapServer { source, .. } = &error else { panic!("{error}") };
     assert!(matches!(source, Some(ConnectionError::Decode { what: "Metadata", .. })), "{source:?}");

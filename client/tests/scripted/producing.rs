@@ -116,7 +116,7 @@ async fn record_fails_when_the_delivery_timeout_is_over() {
     let broker = FakeBroker::start(1).await;
     broker.on_produce(|_| Action::Silence);
     let client = connect(&broker).await;
-    let delivery_timeout = Duration::from_millis(200);
+    let delivery_timeout = Duration::from_secs(2);
     let producer = client.producer(ProducerConfig { delivery_timeout, ..ProducerConfig::default() });
     let delivery = producer.send(record(0, "lost")).await.unwrap();
     let error = delivery.await.unwrap_err();

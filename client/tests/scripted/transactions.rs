@@ -297,8 +297,11 @@ async fn coordinator_that_fences_ends_the_producer() {
 #[tokio::test]
 async fn producer_without_a_coordinator_is_told_after_its_patience() {
     let (broker, client) = start(true, 0).await;
-    broker.on_coordination(|_| Action::Refuse(ErrorCode::CoordinatorNotAvailable));
-    let max_block = Duration::from_millis(100);
+    // The deadline interrupts the second attempt.
+    broker.on_coordination(|request| {
+        if request == 0 { Action::Refuse(ErrorCode::CoordinatorNotAvailable) } else { Action::Silence }
+    });
+    let max_block = Duration::from_secs(2);
     let config = TransactionalConfig { max_block, ..TransactionalConfig::new("id") };
     let error = client.transactional_producer(config).await.unwrap_err();
     assert!(matches!(error, TransactionError::TimedOut { .. }), "{error}");
