@@ -1,5 +1,7 @@
 //! Changes to settings (KIP-339): each sets, deletes, appends to a list or subtracts from one.
 
+use std::collections::HashSet;
+
 use super::{ConfigKind, TopicConfig, TopicConfigError, TopicValues, find, text};
 
 /// One change.
@@ -33,7 +35,7 @@ impl ConfigChange {
             Self::Append(value) if in_force.is_empty() => value,
             Self::Append(value) => format!("{in_force},{value}"),
             Self::Subtract(value) => {
-                let gone: Vec<_> = value.split(',').map(str::trim).collect();
+                let gone: HashSet<_> = value.split(',').map(str::trim).collect();
                 let left = text::list(in_force).unwrap_or_default();
                 left.into_iter().filter(|part| !gone.contains(part)).collect::<Vec<_>>().join(",")
             }

@@ -1,22 +1,17 @@
 //! The syntax of the topic settings that are lists. As in Kafka, a list is written back without repetitions.
 
+use std::collections::HashSet;
+
 use super::values::CleanupPolicy;
 
 /// The parts of a list, none of them twice; `None` when one of several is empty.
 pub(crate) fn list(text: &str) -> Option<Vec<&str>> {
-    let mut parts: Vec<&str> = Vec::new();
     if text.trim().is_empty() {
-        return Some(parts);
+        return Some(Vec::new());
     }
-    for part in text.split(',').map(str::trim) {
-        if part.is_empty() {
-            return None;
-        }
-        if !parts.contains(&part) {
-            parts.push(part);
-        }
-    }
-    Some(parts)
+    let mut seen = HashSet::new();
+    let parts = text.split(',').map(str::trim).filter(|part| seen.insert(*part));
+    parts.map(|part| (!part.is_empty()).then_some(part)).collect()
 }
 
 /// delete, compact, both or neither.
