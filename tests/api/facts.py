@@ -4,9 +4,12 @@ Each fact is something that a caller may rely on, so a compatible change only ad
 caller can name all N fields or variants: one more replaces that fact, and is therefore a break.
 """
 
+import re
 from collections import defaultdict
 
 STANDARD = {"core", "alloc", "std"}
+# Other standard names keep their module, as in `io::Error`.
+UNAMBIGUOUS = {"boxed", "clone", "cmp", "convert", "default", "marker", "option", "panic", "result", "string", "vec"}
 # Callers on stable Rust cannot name these.
 UNSTABLE_TRAITS = {"Freeze", "UnsafeUnpin", "TrivialClone"}
 TYPES = {"struct", "enum", "union", "trait", "type_alias"}
@@ -26,18 +29,28 @@ def is_open(item):
     return "non_exhaustive" not in item["attrs"]
 
 
-class Syntax:
-    """Writes types and signatures. A name keeps its crate but not its module, so moving a definition changes nothing."""
+def gate(item):
+    """The features without which an item does not exist, as a suffix for its facts."""
+    return "".join(
+        f" if {name}" for name in re.findall(r'CfgTrace.*?"feature", value: Some\("([^"]+)', str(item["attrs"]))
+    )
 
-    def __init__(self, document, local_crates):
-        self.document, self.local_crates = document, local_crates
+
+class Syntax:
+    """Writes types and signatures. A crate's own type is named by its public path, so moving it changes nothing."""
+
+    def __init__(self, document, public_names):
+        self.document, self.public_names = document, public_names
         self.named = set()
 
     def path(self, path):
-        crate, *_, name = self.document["paths"].get(str(path["id"]), {"path": ["std", path["path"]]})["path"]
+        defined = self.document["paths"].get(str(path["id"]), {"path": ["_", path["path"]]})["path"]
         self.named.add(path["id"])
-        prefix = "" if crate in STANDARD or crate in self.local_crates else crate + "::"
-        return prefix + name + self.arguments(path["args"])
+        if defined[0] in STANDARD:
+            name = defined[-1] if defined[1] in UNAMBIGUOUS else f"{defined[1]}::{defined[-1]}"
+        else:
+            name = self.public_names.get(tuple(defined), f"{defined[0]}::{defined[-1]}")
+        return name + self.arguments(path["args"])
 
     def arguments(self, arguments):
         kind, inner = variant_of(arguments or "none")
@@ -96,25 +109,22 @@ class Syntax:
 
     def generics(self, generics):
         def parameter(name, kind, inner):
+            if kind == "const":
+                return f"const {name}: {self.type(inner['type'])}"
             if kind == "type" and inner["is_synthetic"]:
                 return None
-            if kind == "type":
-                bounds = self.bounds(inner["bounds"])
-                return (
-                    name
-                    + (bounds and ": " + bounds)
-                    + (f" = {self.type(inner['default'])}" if inner["default"] else "")
-                )
-            return name if kind == "lifetime" else f"const {name}: {self.type(inner['type'])}"
+            if kind == "type" and inner["bounds"]:
+                predicates.append(f"{name}: {self.bounds(inner['bounds'])}")
+            return name + (f" = {self.type(inner['default'])}" if inner.get("default") else "")
 
         def predicate(kind, inner):
             if kind == "bound_predicate":
                 return f"{self.type(inner['type'])}: {self.bounds(inner['bounds'])}"
             return f"{inner['lifetime']}: {' + '.join(inner['outlives'])}"
 
+        predicates = [predicate(*variant_of(one)) for one in generics["where_predicates"]]
         parameters = [parameter(one["name"], *variant_of(one["kind"])) for one in generics["params"]]
-        predicates = sorted(predicate(*variant_of(one)) for one in generics["where_predicates"])
-        return enclosed("<", [*parameters, enclosed("where ", predicates, "")], ">")
+        return enclosed("<", [*parameters, enclosed("where ", sorted(predicates), "")], ">")
 
 
 class Api:
@@ -122,10 +132,16 @@ class Api:
 
     def __init__(self, crate, documents, internal_crates=()):
         self.documents = documents
-        self.syntax = {name: Syntax(document, {crate, *internal_crates}) for name, document in documents.items()}
+        # The first pass only finds the public names.
+        self.public_names = {}
+        self.collect(crate, internal_crates, {})
+        self.collect(crate, internal_crates, dict(self.public_names))
+
+    def collect(self, crate, internal_crates, public_names):
+        self.syntax = {name: Syntax(document, public_names) for name, document in self.documents.items()}
         self.facts = defaultdict(set)
         self.listed = set()
-        self.add(crate, self.item(crate, documents[crate]["root"]), crate)
+        self.add(crate, self.item(crate, self.documents[crate]["root"]), crate)
         # A type in a signature can be used even if no public path leads to it.
         while unlisted := [
             found for found in self.named_types({crate, *internal_crates}) if found[0] not in self.listed
@@ -162,11 +178,15 @@ class Api:
         items = (self.item(crate, id) for id in ids if id is not None)
         return [item for item in items if item and item["visibility"] in ("public", "default")]
 
-    def add(self, crate, item, path):
-        syntax, facts = self.syntax[crate], self.facts[path]
+    def add(self, crate, item, path, outer_gate=""):
+        syntax, facts = self.syntax[crate], set()
         self.listed.add((crate, item["id"]))
         kind, inner = variant_of(item["inner"])
         if kind in TYPES:
+            defined, name = tuple(syntax.document["paths"][str(item["id"])]["path"]), path.partition("::")[2]
+            self.public_names[defined] = min(
+                name, self.public_names.get(defined, name), key=lambda one: (len(one), one)
+            )
             facts.add(kind.removesuffix("_alias") + syntax.generics(inner["generics"]))
         if kind == "module":
             facts.add("mod")
@@ -184,16 +204,20 @@ class Api:
             facts.add(keyword + syntax.generics(inner["generics"]) + call)
             facts.update(["const"] * header["is_const"], ["method"] * any(name == "self" for name, _ in inputs))
         elif kind in ("constant", "assoc_const", "static", "type_alias"):
-            facts.add(f"{'static' if kind == 'static' else 'is'} {syntax.type(inner['type'])}")
+            keyword = "is " if kind != "static" else "static mut " if inner["is_mutable"] else "static "
+            facts.add(keyword + syntax.type(inner["type"]).replace("&'static ", "&"))
         elif kind == "assoc_type":
             facts.add(f"type: {syntax.bounds(inner['bounds'])}")
         elif kind in ("proc_macro", "macro"):
             facts.update(["macro"], [f"#[{name}]" for name in inner["helpers"]] if kind == "proc_macro" else [])
         else:
             raise ValueError(f"{path} is a kind of item that this script does not know: {kind}")
+        self.facts[path].update(fact + outer_gate + gate(item) for fact in facts)
         if kind in ("struct", "enum", "trait"):
             for id in inner.get("impls", inner.get("implementations")):
                 self.add_impl(crate, self.item(crate, id), item, path)
+        if any(fact[0] in ".:" for fact in facts) and "+ops::Drop" not in self.facts[path]:
+            self.facts[path].add("destructurable")
 
     def add_module(self, crate, module, path):
         for child in self.children(crate, module["items"]):
@@ -206,10 +230,12 @@ class Api:
                 self.facts[f"{path}::{name}"].add(
                     "is " + self.syntax[crate].path({**inner, "path": name, "args": None})
                 )
+            elif kind == "use" and inner["is_glob"] and "enum" in found[1]["inner"]:
+                self.facts[path].add(f"use {found[1]['name']}::*")
             elif kind == "use" and inner["is_glob"]:
                 self.add_module(found[0], found[1]["inner"]["module"], path)
             else:
-                self.add(*found, f"{path}::{name}")
+                self.add(*found, f"{path}::{name}", gate(child) if kind == "use" else "")
 
     def fields(self, crate, item, prefix):
         """The facts of a struct's or a variant's fields."""
@@ -217,7 +243,7 @@ class Api:
         ids = inner["fields"] if isinstance(inner, dict) else inner or []
         fields = self.children(crate, ids)
         for field in fields:
-            yield f"{prefix}.{field['name']}: {self.syntax[crate].type(field['inner']['struct_field'])}"
+            yield f"{prefix}.{field['name']}: {self.syntax[crate].type(field['inner']['struct_field'])}{gate(field)}"
         if len(fields) == len(ids) and not (isinstance(inner, dict) and inner["has_stripped_fields"]) and is_open(item):
             count = "" if inner is None else f"{{{len(ids)}}}" if isinstance(inner, dict) else f"({len(ids)})"
             yield (prefix or "exhaustive") + count
@@ -226,9 +252,12 @@ class Api:
         variants = self.children(crate, item["inner"]["enum"]["variants"])
         if is_open(item):
             facts.add(f"exhaustive{{{len(variants)}}}")
+        if all(variant["inner"]["variant"]["kind"] == "plain" and is_open(variant) for variant in variants):
+            facts.add("castable")
         for variant in variants:
             prefix = "::" + variant["name"]
-            facts.update(list(self.fields(crate, variant, prefix)) or [prefix + "{..}"])
+            facts.update(fact + gate(variant) for fact in self.fields(crate, variant, prefix))
+            facts.update([prefix + "{..}" + gate(variant)] * (not is_open(variant)))
             if discriminant := variant["inner"]["variant"]["discriminant"]:
                 facts.add(f"{prefix} = {discriminant['value']}")
 
@@ -254,9 +283,13 @@ class Api:
         generics = syntax.generics(impl["generics"])
         if impl["trait"] is None:
             for member in self.children(crate, impl["items"]):
-                self.add(crate, member, f"{path}::{member['name']}")
+                member_path, own = f"{path}::{member['name']}", syntax.type(impl["for"])
+                self.add(crate, member, member_path, gate(item))
+                self.facts[member_path] = {
+                    re.sub(rf"(?<![\w:]){re.escape(own)}(?![\w:])", "Self", fact) for fact in self.facts[member_path]
+                }
                 if generics or target.get("args"):
-                    self.facts[f"{path}::{member['name']}"].add(f"in impl{generics} {syntax.type(impl['for'])}")
+                    self.facts[member_path].add(f"in impl{generics} {own}")
             return
         # An impl between two types of this workspace is listed with its own type, if that type is public.
         if not is_own and target and self.resolve(crate, target["id"]):
@@ -269,4 +302,4 @@ class Api:
                 " { ", sorted(f"{name} = {syntax.type(one['type'])}" for name, one in members if one), " }"
             )
             subject = "" if is_own and not target.get("args") else f" for {syntax.type(impl['for'])}"
-            self.facts[path].add(f"+{generics}{name}{subject}{types}")
+            self.facts[path].add(f"+{generics}{name}{subject}{types}{gate(item)}")

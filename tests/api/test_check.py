@@ -26,10 +26,12 @@ impl From<Closed> for String { fn from(closed: Closed) -> String { closed.name }
 impl Iterator for Closed { type Item = u8; fn next(&mut self) -> Option<Self::Item> { None } }
 pub struct Pair(pub u8, pub u8);
 pub enum Choice { Plain, Tuple(u8), Named { first: u8 } }
-#[non_exhaustive] pub enum Growing { One = 1 }
+#[non_exhaustive] #[repr(u8)] pub enum Growing { One = 1 }
 pub trait Disk: Send { fn read(&self); fn sync(&self) {} }
 impl Disk for u8 { fn read(&self) {} }
 pub type Alias = Vec<u8>;
+pub mod other { pub struct Closed(u8); }
+pub fn open<W: std::io::Write>(_: W) -> Result<Closed, std::io::Error> { loop {} }
 macro_rules! generate { ($name:ident) => { pub fn $name() {} } }
 generate!(generated);
 #[doc(hidden)] pub mod internal { pub struct Anything; }
@@ -69,6 +71,14 @@ BREAKS = [
     ("Disk for u8", "Disk for u16"),
     ("Vec<u8>;", "Box<[u8]>;"),
     ("generate!(generated);", ""),
+    ("io::Error", "fmt::Error"),
+    ("io::Write", "fmt::Write"),
+    ("Result<Closed", "Result<other::Closed"),
+    ("pub fn open", '#[cfg(feature = "extra")] pub fn open'),
+    ("pub use private", '#[cfg(feature = "extra")] pub use private'),
+    ("impl Closed", '#[cfg(feature = "extra")] impl Closed'),
+    ("impl Closed", "impl Drop for Closed { fn drop(&mut self) {} } impl Closed"),
+    ("{ One = 1 }", "{ One = 1, Two(u8) }"),
     ("pub type Alias", "pub struct New { pub field: u8 } pub type Alias"),
     ("pub type Alias", "mod more { pub struct New(u8); } pub fn new(_: more::New) {} pub type Alias"),
     ("pub type Alias", "pub enum New { One } pub type Alias"),
@@ -77,6 +87,7 @@ BREAKS = [
 ADDITIONS = [
     ("hidden: u8", "hidden: u8, pub more: u8"),
     ("One = 1", "One = 1, Two"),
+    ("pub type Alias", "pub use Choice::*; pub type Alias"),
     ("Clone, Debug", "Clone, Debug, Default"),
     ("fn sync(&self) {}", "fn sync(&self) {} fn close(&self) {}"),
     ("pub type Alias", "#[non_exhaustive] pub struct New { pub field: u8 } pub type Alias"),
@@ -86,6 +97,11 @@ ADDITIONS = [
 INVISIBLE = [
     ("private", "moved"),
     ("value: T", "renamed: T"),
+    ("len(&self)", "len(self: &Closed)"),
+    (
+        "<W: std::io::Write>(_: W) -> Result<Closed, std::io::Error>",
+        "<W>(_: W) -> Result<Closed, std::io::Error> where W: std::io::Write",
+    ),
     ("hidden: u8", "hidden: u8, more: String"),
     ("pub struct Anything;", "pub enum Other { One }"),
     ("pub const fn len", "#[deprecated] pub const fn len"),
@@ -97,7 +113,7 @@ def facts_of(sources):
     with tempfile.TemporaryDirectory() as folder:
         modules = [f"pub mod v{number} {{ {source} }}" for number, source in enumerate(sources)]
         (Path(folder) / "lib.rs").write_text("\n".join(modules))
-        document = rustdoc(["--edition=2024", f"{folder}/lib.rs"], "sample", folder)
+        document = rustdoc(["--edition=2024", '--cfg=feature="extra"', f"{folder}/lib.rs"], "sample", folder)
     ids = {item["name"]: item["id"] for item in document["index"].values()}
     return [Api("sample", {"sample": {**document, "root": ids[f"v{number}"]}}).facts for number in range(len(sources))]
 
