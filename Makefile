@@ -24,7 +24,7 @@ build: ## Build the binary: target/release/pillion
 test: test-needs lint-text ## Install missing test dependencies, then run the linters and all tests
 	@CARGO="$(CARGO)" .ci/test
 
-test-quick: ## Run the tests that need no PostgreSQL, Java or root; ONLY=part of a name
+test-quick: ## Run the tests that need no PostgreSQL, Java or root, except the end-to-end ones; ONLY=part of a name
 	@CARGO="$(CARGO)" .ci/test quick $(ONLY)
 
 api: ## Add new public Rust items to tests/api/public-api.txt; refuses changes that break callers
