@@ -105,7 +105,7 @@ async fn every_key_has_its_recorded_outcomes() {
 #[test]
 fn the_connector_has_the_defaults_that_its_descriptive_rows_declare() {
     let declared = |name: &str| keys().iter().find(|key| key.name == name).unwrap().default;
-    let config = ConnectorConfig::new("postgresql://localhost/shop".parse().unwrap(), Vec::new());
+    let config = ConnectorConfig::new("postgresql://app@localhost/shop".parse().unwrap(), Vec::new());
     let topic = config.topic_creation.of("any");
     assert_eq!(config.auto_init.to_string(), declared("auto.init"));
     assert_eq!(topic.partitions.to_string(), declared("topic.creation.default.partitions"));
