@@ -48,7 +48,10 @@ pub use postgres::{
     ReplicaSetTableError, ServerHistory, TableName, TableNameError,
 };
 pub use progress::{Divergence, Progress, SourceName, StartError};
-pub use status::{Pause, Snapshot, State, Status, TableOperation, TableSnapshot, TableSnapshotState, TableStatus};
+pub use status::{
+    Pause, Snapshot, StaleState, Staleness, State, Status, TableOperation, TableSnapshot, TableSnapshotState,
+    TableStatus,
+};
 
 /// Unstable items for pillion's other crates.
 #[doc(hidden)]

@@ -14,7 +14,7 @@ use crate::progress::Reached;
 mod tables;
 
 pub(crate) use tables::TableCounters;
-pub use tables::{TableOperation, TableSnapshot, TableSnapshotState, TableStatus};
+pub use tables::{StaleState, Staleness, TableOperation, TableSnapshot, TableSnapshotState, TableStatus};
 
 /// What the connector is doing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

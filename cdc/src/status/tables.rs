@@ -105,6 +105,39 @@ impl TableSnapshot {
     }
 }
 
+/// Why a table's records may differ from its rows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Staleness {
+    /// What happens next.
+    pub state: StaleState,
+    /// The cause, and the fix if an operator has to act.
+    pub reason: String,
+}
+
+/// What happens next to a stale table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StaleState {
+    /// The connector is resynchronizing it, or will when its turn comes.
+    Resynchronizing,
+    /// It stays stale until an operator acts.
+    Reported,
+    /// It is selected but cannot be captured, so its changes are not published. It is resynchronized once it can be.
+    LeftOut,
+}
+
+impl StaleState {
+    /// The name in metrics and in the console's API.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Resynchronizing => "resynchronizing",
+            Self::Reported => "reported",
+            Self::LeftOut => "left_out",
+        }
+    }
+}
+
 /// The status of one captured table.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -115,6 +148,8 @@ pub struct TableStatus {
     pub topic: String,
     /// Its latest snapshot.
     pub snapshot: TableSnapshot,
+    /// `None` while its records can be trusted to equal its rows.
+    pub stale: Option<Staleness>,
     counts: [u64; TableOperation::ALL.len()],
 }
 
@@ -130,6 +165,9 @@ impl TableStatus {
 pub(crate) struct TableCounters {
     counts: [AtomicU64; TableOperation::ALL.len()],
     snapshot: Mutex<TableSnapshot>,
+    stale: Mutex<Option<Staleness>>,
+    /// Why the table cannot be captured. It takes precedence over `stale`.
+    left_out: Mutex<Option<String>>,
 }
 
 impl TableCounters {
@@ -147,6 +185,21 @@ impl TableCounters {
     pub(crate) fn set_snapshot(&self, state: TableSnapshotState, rows_read: u64, rows_estimated: Option<u64>) {
         *self.snapshot.lock() = TableSnapshot { state, rows_read, rows_estimated };
     }
+
+    #[allow(dead_code)]
+    pub(crate) fn set_stale(&self, stale: Option<Staleness>) {
+        *self.stale.lock() = stale;
+    }
+
+    #[allow(dead_code)]
+    pub(crate) fn set_left_out(&self, reason: Option<String>) {
+        *self.left_out.lock() = reason;
+    }
+
+    fn staleness(&self) -> Option<Staleness> {
+        let left_out = self.left_out.lock().clone().map(|reason| Staleness { state: StaleState::LeftOut, reason });
+        left_out.or_else(|| self.stale.lock().clone())
+    }
 }
 
 /// The captured tables with their topics.
@@ -163,6 +216,7 @@ impl Status {
                 table: table.clone(),
                 topic: topic.clone(),
                 snapshot: *counters.snapshot.lock(),
+                stale: counters.staleness(),
                 counts: counters.counts.each_ref().map(|count| count.load(Ordering::Relaxed)),
             })
         };
@@ -180,9 +234,12 @@ impl Status {
         Arc::clone(counters)
     }
 
-    /// Removes the tables that are no longer captured.
+    /// Removes the tables that are no longer captured, except those that are left out.
     pub(crate) fn retain_tables(&self, mut is_captured: impl FnMut(&TableName) -> bool) {
-        self.shared.tables.lock().retain(|table, _| is_captured(table));
+        self.shared
+            .tables
+            .lock()
+            .retain(|table, (_, counters)| is_captured(table) || counters.left_out.lock().is_some());
     }
 }
 
