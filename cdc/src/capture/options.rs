@@ -246,6 +246,12 @@ impl CaptureOptions {
         self.join_topic(&[&self.topics.prefix, &table.schema, &table.name])
     }
 
+    /// A stable text of the field transforms that apply to a table, to be hashed and never logged. Empty without any.
+    #[allow(dead_code)]
+    pub(crate) fn transforms_signature(&self, _table: &TableName) -> String {
+        String::new()
+    }
+
     pub(crate) fn transaction_topic(&self) -> String {
         self.join_topic(&[&self.topics.prefix, &self.topics.transaction])
     }
