@@ -55,6 +55,4 @@ pub(crate) enum Lookup {
         is_partition: bool,
     },
     NotCaptured,
-    /// It may have been part of a captured table. The text gives the cause and the fix, for `on.error`.
-    Unknown(String),
 }

@@ -1,7 +1,7 @@
 //! Follows a table connector's tables while it runs, and decides whether a relation in the stream is one of them.
 //!
-//! The stream gives the name that a relation had when it was changed, and the catalogs show only the present. As in
-//! [`super::membership`], a change is never skipped silently when the evidence does not decide.
+//! The stream gives the name that a relation had when it was changed, and the catalogs show only the present. A relation
+//! that cannot be shown to be captured is ignored with a warning.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,18 +29,16 @@ const VERSION: &str = "select coalesce(sum(hashtextextended(version, 0)), 0)::te
         union all select objid || 'r' from pg_depend where refclassid = 'pg_publication'::regclass
     ) rows (version)";
 
-/// The relation `$1` and its ancestors. Attaching or detaching updates every inherited column's row in `pg_attribute`,
-/// and renaming or moving updates the row type; the row of a system column keeps the creator's `xmin`.
+/// The relation `$1` and its ancestors. Attaching or detaching updates every inherited column's row in `pg_attribute`;
+/// the row of a system column keeps the creator's `xmin`.
 const LINEAGE: &str = "with recursive up (oid) as (
         select $1::oid union select i.inhparent from up join pg_inherits i on i.inhrelid = up.oid
     )
     select n.nspname::text, c.relname::text,
         (select count(*) filter (where not a.xmin = created.xmin and age(a.xmin) between 0 and age($2::xid))
             >= least(count(*), 4) from pg_attribute a where a.attrelid = c.oid and a.attnum > 0 and not a.attisdropped),
-        exists (select from pg_type t, pg_replication_slots s where t.oid = c.reltype and s.slot_name = $3
-            and not t.xmin = created.xmin and age(t.xmin) between 0 and age(s.catalog_xmin)),
         exists (select from pg_publication_rel r join pg_publication p on p.oid = r.prpubid
-            where r.prrelid = c.oid and p.pubname = $4)
+            where r.prrelid = c.oid and p.pubname = $3)
     from up join pg_class c on c.oid = up.oid join pg_namespace n on n.oid = c.relnamespace
     join pg_attribute created on created.attrelid = c.oid and created.attnum = -1";
 
@@ -67,8 +65,6 @@ struct Lineage {
     names: Vec<TableName>,
     /// Whether one of them was attached or detached after the change.
     was_reparented: bool,
-    /// Whether one of them was renamed or moved in the part of the WAL that the slot still holds.
-    was_renamed: bool,
     /// Whether the publication lists one of them by name.
     is_listed: bool,
 }
@@ -77,11 +73,10 @@ impl Lineage {
     async fn load(client: &Client, source: &Source, relation: &RelationQuery) -> Result<Lineage, ControlError> {
         let (oid, transaction) = (relation.oid.to_string(), relation.transaction_id.to_string());
         let mut lineage = Lineage::default();
-        for row in client.query(LINEAGE, &[&oid, &transaction, &source.slot, &source.publication]).await? {
+        for row in client.query(LINEAGE, &[&oid, &transaction, &source.publication]).await? {
             lineage.names.push(TableName { schema: row.try_get(0)?, name: row.try_get(1)? });
             lineage.was_reparented |= row.try_get::<_, bool>(2)?;
-            lineage.was_renamed |= row.try_get::<_, bool>(3)?;
-            lineage.is_listed |= row.try_get::<_, bool>(4)?;
+            lineage.is_listed |= row.try_get::<_, bool>(3)?;
         }
         Ok(lineage)
     }
@@ -114,8 +109,8 @@ pub(crate) struct TableTracker {
     /// `tables` reflects every transaction before this one.
     horizon: Option<u32>,
     owners: BTreeMap<u32, Owner>,
-    /// The relations that were logged as not captured.
-    ignored: BTreeSet<u32>,
+    /// The relations that were logged as not captured. A staging table has a new OID each time, but the same name.
+    ignored: BTreeSet<TableName>,
 }
 
 impl TableTracker {
@@ -203,8 +198,8 @@ impl TableTracker {
         let owner = match tables.find(|table| table.members.iter().any(|member| member.oid == relation.oid)) {
             Some(table) => self.owner(table),
             None => match self.former_owner(client, relation).await? {
-                Ok(owner) => owner,
-                Err(lookup) => return Ok(lookup),
+                Some(owner) => owner,
+                None => return Ok(Lookup::NotCaptured),
             },
         };
         let is_partition = owner.details.oid != relation.oid;
@@ -216,12 +211,8 @@ impl TableTracker {
         Ok(Lookup::Captured { name, details: Arc::new(details), is_partition })
     }
 
-    /// Decides for a relation that is not part of a selected table now. Returns the result itself if it has no owner.
-    async fn former_owner(
-        &mut self,
-        client: &Client,
-        relation: &RelationQuery,
-    ) -> Result<Result<Owner, Lookup>, ControlError> {
+    /// Decides for a relation that is not part of a selected table now.
+    async fn former_owner(&mut self, client: &Client, relation: &RelationQuery) -> Result<Option<Owner>, ControlError> {
         let lineage = Lineage::load(client, &self.source, relation).await?;
         let (name, remembered) = (&relation.name, self.owners.get(&relation.oid));
         let is_selected = self.selects(name);
@@ -231,12 +222,12 @@ impl TableTracker {
             Some(_) if is_selected => true,
             Some(_) if (self.is_excluded)(name) => false,
             Some(owner) => match self.tables.catalog.tables.iter().find(|table| *table.name() == owner.name) {
-                Some(successor) => named_since(client, [successor], relation).await?,
+                Some(successor) => named_since(client, successor, relation).await?,
                 None => lineage.may_have_moved(),
             },
         };
         if let Some(owner) = remembered.filter(|_| was_owned) {
-            return Ok(Ok(owner.clone()));
+            return Ok(Some(owner.clone()));
         }
         // Only `owners` knows a former parent: a staging table may have the name and the columns of a partition.
         let parents =
@@ -245,38 +236,39 @@ impl TableTracker {
             for parent in &parents {
                 let is_exposed = |column: &&String| (self.hides)(parent, column) && !(self.hides)(name, column);
                 if let Some(column) = relation.columns.iter().map(|column| &column.name).find(is_exposed) {
-                    return Ok(Err(Lookup::Unknown(format!(
-                        "table {name} may have been part of {parent}, where column {column} is masked or excluded. Extend that option to {name}, or add the table to table.exclude.list"
-                    ))));
+                    let reason = format!(
+                        "table {name} may have been part of {parent}, where column {column} is masked or excluded"
+                    );
+                    self.ignore(relation, &reason);
+                    return Ok(None);
                 }
                 tracing::warn!(table = %name, %parent, "a dropped or detached table may have been part of a captured table; its changes go to a topic of its own");
             }
             let details = TableDetails::load(client, relation.oid).await?;
             let details = details.unwrap_or_else(|| TableDetails::named(relation.oid, name.clone()));
-            return Ok(Ok(Owner { name: name.clone(), details: Arc::new(details) }));
+            return Ok(Some(Owner { name: name.clone(), details: Arc::new(details) }));
         }
-        let may_be_renamed = lineage.was_renamed || lineage.names.is_empty();
-        let successors = self.lookalikes(relation);
-        let successors: Vec<_> = successors
-            .filter(|table| !relation.is_keyless || self.tables.details(table.root()).primary_key.is_empty())
-            .collect();
-        let is_suspect = !parents.is_empty()
-            || (lineage.was_renamed && lineage.is_listed)
-            || (may_be_renamed && named_since(client, successors, relation).await?);
-        if is_suspect && remembered.is_none() && !(self.is_excluded)(name) {
-            return Ok(Err(Lookup::Unknown(format!(
-                "table {name} was renamed, detached or dropped, and the system catalogs no longer show whether it was captured. To publish its changes to a topic of its own, add it to an entry of table.include.list, as in public\\.(orders|orders_2025). To ignore them, add it to table.exclude.list"
-            ))));
+        if (self.is_excluded)(name) {
+            return Ok(None);
         }
         let is_notable = remembered.is_some() || lineage.is_listed || self.lookalikes(relation).next().is_some();
-        if !(self.is_excluded)(name) && self.ignored.len() < REMEMBERED_MAX && self.ignored.insert(relation.oid) {
-            let message = "the publication covers a table that is not in table.include.list; its changes are ignored";
-            match is_notable {
-                true => tracing::warn!(table = %name, message),
-                false => tracing::info!(table = %name, message),
-            }
+        if is_notable || !parents.is_empty() {
+            self.ignore(relation, &format!("the publication covers table {name}, which is not in table.include.list"));
+        } else if self.is_newly_ignored(relation) {
+            tracing::info!(table = %name, "the publication covers a table that is not in table.include.list; its changes are ignored");
         }
-        Ok(Err(Lookup::NotCaptured))
+        Ok(None)
+    }
+
+    /// Warns once that a relation's changes are ignored.
+    fn ignore(&mut self, relation: &RelationQuery, reason: &str) {
+        if self.is_newly_ignored(relation) {
+            tracing::warn!("{reason}; its changes are ignored");
+        }
+    }
+
+    fn is_newly_ignored(&mut self, relation: &RelationQuery) -> bool {
+        self.ignored.len() < REMEMBERED_MAX && self.ignored.insert(relation.name.clone())
     }
 
     /// The selected tables of which the relation may have been a partition or child.
@@ -316,12 +308,8 @@ impl TableTracker {
     }
 }
 
-/// Whether one of the tables got its name only after the relation's change.
-async fn named_since(
-    client: &Client,
-    tables: impl IntoIterator<Item = &OutboxTable>,
-    relation: &RelationQuery,
-) -> Result<bool, ControlError> {
-    let oids = array(tables.into_iter().map(|table| table.root().oid));
+/// Whether the table got its name only after the relation's change.
+async fn named_since(client: &Client, table: &OutboxTable, relation: &RelationQuery) -> Result<bool, ControlError> {
+    let oids = array([table.root().oid]);
     Ok(client.query_one(NAMED_SINCE, &[&oids, &relation.transaction_id.to_string()]).await?.try_get(0)?)
 }

@@ -193,7 +193,8 @@ async fn renamed_swapped_and_dropped_tables_keep_their_changes() -> Result<()> {
 }
 
 #[tokio::test]
-async fn a_publication_of_all_tables_is_taken_over_unchanged_and_a_dropped_partition_is_not_skipped() -> Result<()> {
+async fn a_publication_of_all_tables_is_taken_over_unchanged_and_a_dropped_partition_gets_its_own_topic() -> Result<()>
+{
     let partitions = [1, 2, 3].map(|id| format!("create table orders_{id} partition of orders for values in ({id});"));
     let (server, client, recorder) = database(&format!(
         "create table orders (id int primary key) partition by list (id); {} create table other (n int);
@@ -206,12 +207,6 @@ async fn a_publication_of_all_tables_is_taken_over_unchanged_and_a_dropped_parti
     init(&config(&server, "orders")).await?;
     client.batch_execute("insert into other values (0); insert into orders values (1), (2), (3)").await?;
     client.batch_execute("alter table orders detach partition orders_2; drop table orders_3").await?;
-    client.batch_execute("alter table orders rename id to number; alter table orders add column note text").await?;
-    let said = halt(config(&server, "orders"), &recorder).await?;
-    assert!(said.contains("public.orders_2") && said.contains("table.include.list"), "{said}");
-    client.batch_execute("alter table orders rename number to id").await?;
-    let said = halt(config(&server, "orders,orders_2"), &recorder).await?;
-    assert!(said.contains("public.orders_3") && said.contains("table.include.list"), "{said}");
     client
         .batch_execute("create table orders_4 partition of orders for values in (4); insert into orders values (4)")
         .await?;
@@ -233,21 +228,31 @@ async fn a_dropped_staging_table_gets_its_own_topic_unless_that_would_bypass_a_m
     let config = config(&server, r"public\..*");
     init(&config).await?;
     client.batch_execute(staging).await?;
-    let said = halt(with(config.clone(), &[("column.mask.with.3.chars", "public.orders.note")]), &recorder).await?;
-    assert!(said.contains("Extend that option to public.orders_stage"), "{said}");
-    let running = start(config, &recorder);
+    let running = start(config.clone(), &recorder);
     client.batch_execute("insert into orders values (2)").await?;
     assert_inserts(&recorder, &["public.orders_stage:1", "public.orders:1", "public.orders:2"]).await;
     assert_eq!(recorder.events().iter().filter(|event| event.topic.ends_with(".orders")).count(), 2);
+    running.stop().await?;
+
+    client.batch_execute(&format!("delete from orders; {staging}")).await?;
+    let recorder = Recorder::that_has(recorder.progress());
+    let running = start(with(config, &[("column.mask.with.3.chars", "public.orders.note")]), &recorder);
+    assert_inserts(&recorder, &["public.orders:1"]).await;
     Ok(running.stop().await?)
 }
 
 #[tokio::test]
-async fn dropped_tables_that_cannot_have_been_partitions_are_ignored() -> Result<()> {
+async fn dropped_tables_that_the_list_does_not_select_are_ignored() -> Result<()> {
     let (server, client, recorder) = database(ORDERS).await?;
     let running = start(config(&server, "orders"), &recorder);
     running.until_streaming().await;
-    for columns in ["id int", "id int primary key", "like orders", "like orders including all, extra int"] {
+    for columns in [
+        "id int",
+        "id int primary key",
+        "like orders",
+        "like orders including all",
+        "like orders including all, extra int",
+    ] {
         let scratch = format!("create table scratch ({columns}); insert into scratch values (9); drop table scratch");
         client.batch_execute(&scratch).await?;
     }

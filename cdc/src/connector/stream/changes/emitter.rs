@@ -154,18 +154,6 @@ impl<'a> Emitter<'a> {
         Ok(())
     }
 
-    /// Handles a change of a relation that may have been part of a captured table.
-    pub(super) async fn unknown<P: Publisher>(
-        &mut self,
-        target: &Target,
-        reason: &str,
-        change: &pgoutput::Change,
-        output: &mut Output<'_, '_, P>,
-    ) -> Result<(), Ended> {
-        let (layout, change) = (self.new_layout(target)?, output.change(Rows::of(change, 1)));
-        self.poison(&layout, &change, reason.into(), output).await
-    }
-
     /// The reason for which a truncate of the relation is not published, if there is one.
     fn skipped_truncate(&self, target: &Target) -> Option<&'static str> {
         if target.is_partition {

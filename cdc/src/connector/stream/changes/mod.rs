@@ -202,9 +202,6 @@ impl<'a> ChangeHandler<'a> {
                     self.emitter.change(target, &mut change, &mut output).await?;
                 }
             }
-            Some(Resolved::Unknown(target, reason)) => {
-                Box::pin(self.emitter.unknown(target, reason, &change, &mut output)).await?
-            }
             Some(Resolved::NotCaptured) | None => self.snapshots.not_captured(relation_id),
         }
         let position = output.position;

@@ -60,9 +60,6 @@ impl Entry {
 pub(super) enum Resolved {
     Captured(Box<Target>),
     NotCaptured,
-    /// It may have been part of a captured table, for the reason given. Nobody knows which of its columns are masked or
-    /// excluded, so the target has none.
-    Unknown(Box<Target>, String),
 }
 
 /// A table with its columns at one point of the stream.
@@ -195,18 +192,12 @@ async fn look_up(
     let Relation { id: oid, schema, name, columns } = described.relation.clone();
     let name = TableName { schema, name };
     let is_keyless = described.replica_identity == ReplicaIdentity::Default && !described.key_flags.contains(&true);
-    let query = RelationQuery { oid, name: name.clone(), columns, is_keyless, transaction_id: reader.transaction_id() };
+    let query = RelationQuery { oid, name, columns, is_keyless, transaction_id: reader.transaction_id() };
     Ok(match reader.look_up(query).await? {
         Lookup::Captured { name, details, is_partition } => {
             let target = Target::new(name, Arc::clone(described), details).counted(config);
             Resolved::Captured(Box::new(Target { is_partition, ..target }))
         }
         Lookup::NotCaptured => Resolved::NotCaptured,
-        Lookup::Unknown(reason) => {
-            let mut blank = DescribedRelation { key_flags: Vec::new(), ..(**described).clone() };
-            blank.relation.columns.clear();
-            let details = Arc::new(TableDetails::named(oid, name.clone()));
-            Resolved::Unknown(Box::new(Target::new(name, Arc::new(blank), details)), reason)
-        }
     })
 }
