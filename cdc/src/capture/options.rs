@@ -290,6 +290,11 @@ impl CaptureOptions {
         !self.columns.allows(&column) || self.masks.rule(&column).is_some()
     }
 
+    /// Whether the column lists omit a column.
+    pub(crate) fn omits(&self, table: &TableName, column: &str) -> bool {
+        !self.columns.allows(&qualified(table, column))
+    }
+
     pub(crate) fn uses_avro(&self) -> bool {
         self.key.is_avro || self.value.is_avro
     }

@@ -61,6 +61,7 @@ fn table(columns: &str) -> CapturedTable {
         is_partitioned: false,
         partitions: Vec::new(),
         secret_columns: Vec::new(),
+        excluded_columns: Vec::new(),
         row_filter: "true".into(),
         publication_entry: 0,
     }

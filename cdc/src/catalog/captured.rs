@@ -18,6 +18,8 @@ pub(crate) struct CapturedTable {
     pub(crate) partitions: Vec<u32>,
     /// The columns whose values no record shows in full. The catalog leaves this empty.
     pub(crate) secret_columns: Vec<String>,
+    /// Those of them that no record has at all, and that snapshots therefore do not read.
+    pub(crate) excluded_columns: Vec<String>,
     /// The columns that the stream sends.
     pub(crate) columns: Vec<Column>,
     /// The publication's row filter as an SQL condition; `true` without one.

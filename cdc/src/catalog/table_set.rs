@@ -95,6 +95,7 @@ impl TableSet {
             is_partitioned: table.root().is_partitioned,
             partitions: table.members[1..].iter().map(|member| member.oid).collect(),
             secret_columns: Vec::new(),
+            excluded_columns: Vec::new(),
             columns: table.relation().columns,
             row_filter: table.row_filter(),
             publication_entry: table.root().published.as_ref().map_or(0, |published| published.entry),

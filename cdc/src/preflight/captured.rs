@@ -57,13 +57,17 @@ pub(crate) async fn load(client: &Client, config: &ConnectorConfig) -> Result<Ta
 
 /// The tables that the stream sends completely, with their secret columns.
 pub(crate) fn list(config: &ConnectorConfig, tables: &TableSet) -> CapturedTables {
-    let with_secrets = |table: &CapturedTable| {
-        let columns: Vec<&str> = table.details.columns.iter().map(|column| column.name.as_str()).collect();
-        let key = config.capture.key_columns(&table.name, &columns, default_key(&table.details));
-        let hidden = columns.into_iter().filter(|column| config.capture.hides(&table.name, column)).map(str::to_owned);
-        CapturedTable { secret_columns: hidden.filter(|column| !key.contains(column)).collect(), ..table.clone() }
-    };
-    tables.captured().iter().map(with_secrets).collect()
+    tables.captured().iter().map(|table| with_secrets(config, table)).collect()
+}
+
+fn with_secrets(config: &ConnectorConfig, table: &CapturedTable) -> CapturedTable {
+    let (options, name) = (&config.capture, &table.name);
+    let columns: Vec<&str> = table.details.columns.iter().map(|column| column.name.as_str()).collect();
+    let key = options.key_columns(name, &columns, default_key(&table.details));
+    let hidden = columns.into_iter().filter(|column| options.hides(name, column)).map(str::to_owned);
+    let secret_columns: Vec<String> = hidden.filter(|column| !key.contains(column)).collect();
+    let excluded_columns = secret_columns.iter().filter(|column| options.omits(name, column)).cloned().collect();
+    CapturedTable { secret_columns, excluded_columns, ..table.clone() }
 }
 
 /// The columns of a table's record key.
@@ -123,8 +127,7 @@ pub(crate) async fn check(
         add(Check::Columns, scope, message);
     }
     if config.capture.snapshot.reads_tables() || config.capture.reselects() {
-        let failures = super::unreadable(client, &tables.catalog).await?;
-        for failure in failures.iter().filter(|failure| !matches!(failure, CheckFailure::NoTable { .. })) {
+        for (_, failure) in unreadable(client, config, tables).await? {
             add(
                 Check::Tables,
                 Scope::Start,
@@ -133,6 +136,32 @@ pub(crate) async fn check(
         }
     }
     Ok(problems)
+}
+
+/// The tables of which the role cannot read all rows, or all the columns that a snapshot needs.
+async fn unreadable(
+    client: &Client,
+    config: &ConnectorConfig,
+    tables: &TableSet,
+) -> Result<Vec<(u32, CheckFailure)>, ControlError> {
+    let doubtful = || tables.catalog.tables.iter().filter(|table| !table.root().is_readable || table.root().hides_rows);
+    let query = "select c.oid, current_user::text, array(select attname::text from pg_attribute where attrelid = c.oid
+            and has_schema_privilege(c.relnamespace, 'USAGE') and has_column_privilege(c.oid, attnum, 'SELECT'))
+        from pg_class c where c.oid in (select unnest($1::oid[]))";
+    let mut failures = Vec::new();
+    for row in client.query(query, &[&array(doubtful().map(|table| table.root().oid))]).await? {
+        let (oid, role, granted): (u32, String, Vec<String>) = (row.try_get(0)?, row.try_get(1)?, row.try_get(2)?);
+        let Some(table) = tables.table(oid) else { continue };
+        let CapturedTable { columns, excluded_columns, .. } = with_secrets(config, &tables.describe(table));
+        let needed = columns.iter().map(|column| &column.name).filter(|name| !excluded_columns.contains(name));
+        let filtered = table.members.iter().flat_map(|member| &member.published).flat_map(|sent| &sent.filter_columns);
+        if !needed.chain(filtered).all(|name| granted.contains(name)) {
+            failures.push((oid, CheckFailure::NoSelect { table: table.name().clone(), role }));
+        } else if table.root().hides_rows {
+            failures.push((oid, CheckFailure::RowSecurity { table: table.name().clone(), role }));
+        }
+    }
+    Ok(failures)
 }
 
 fn publication(config: &ConnectorConfig, tables: &TableSet) -> Option<Problem> {

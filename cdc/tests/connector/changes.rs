@@ -248,6 +248,53 @@ async fn an_unchanged_toast_value_is_named_reselected_or_taken_from_the_old_row(
 }
 
 #[tokio::test]
+async fn column_privileges_are_enough_for_snapshots_and_reselecting() -> Result<()> {
+    for partitions in ["", "partition by range (id); create table items_rest partition of items default"] {
+        let tables = format!(
+            "create table items (id int primary key, note text, n int, secret text not null default 's') {partitions};
+            insert into items values (1, {TOASTED}); create publication pillion_tables for table items;
+            create role relay login replication; grant select (id, note, n) on items to relay"
+        );
+        let setup = Setup::new(&tables, Rules::default()).await?;
+        let mut config = setup.config(&[
+            ("snapshot.mode", "initial"),
+            ("unavailable.value.mode", "reselect"),
+            ("column.exclude.list", "public.items.secret"),
+        ]);
+        config.postgres = setup.server.url().replace("postgres@", "relay@").parse()?;
+        let running = start(config, &setup.recorder);
+        until("the snapshot", || running.task.is_finished() || !setup.values("items").is_empty()).await;
+        setup.run(&["update items set n = 1"]).await?;
+        assert_eq!(setup.finish(running, 2).await?, ["items r 1", "items u 1", "items c 2"]);
+        let note: String = setup.client.query_one("select note from items where id = 1", &[]).await?.get(0);
+        assert_eq!(setup.values("items")[0]["after"], json!({"id": 1, "note": note, "n": null}));
+        assert_eq!(setup.values("items")[1]["after"], json!({"id": 1, "note": note, "n": 1}));
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_snapshot_that_waits_for_a_rewrite_reads_the_rewritten_rows() -> Result<()> {
+    let tables = format!(
+        "{ITEMS} partition by range (id); create table items_rest partition of items default;
+        insert into items values (1, 'a')"
+    );
+    let setup = Setup::new(&tables, Rules::default()).await?;
+    let config = setup.config(&[("snapshot.mode", "initial")]);
+    pillion_cdc::outbox::apply_capture(&config, &Default::default()).await?;
+    let migration = setup.server.connect().await?;
+    migration.batch_execute("begin; lock items_rest").await?;
+    let running = start(config, &setup.recorder);
+    until_true(&setup.client, "select true from pg_locks where not granted and relation = 'items_rest'::regclass")
+        .await?;
+    // A rewrite leaves no rows for an earlier MVCC snapshot.
+    migration.batch_execute("alter table items_rest set unlogged; alter table items_rest set logged; commit").await?;
+    until("the snapshot", || !setup.values("items").is_empty()).await;
+    assert_eq!(setup.finish(running, 2).await?, ["items r 1", "items c 2"]);
+    Ok(())
+}
+
+#[tokio::test]
 async fn reselecting_waits_for_a_locked_table() -> Result<()> {
     let table =
         format!("create table items (id int primary key, note text, n int); insert into items values (1, {TOASTED})");

@@ -44,6 +44,7 @@ fn captured(name: &str) -> CapturedTable {
         is_partitioned: false,
         partitions: Vec::new(),
         secret_columns: Vec::new(),
+        excluded_columns: Vec::new(),
         columns: names.map(|name| Column { name, type_id: 25, type_modifier: -1 }).into(),
         row_filter: "true".to_owned(),
         publication_entry: 1,

@@ -20,10 +20,21 @@ pub(super) fn writers(oid: u32) -> String {
     )
 }
 
+/// An SQL condition: whether the table `c` or a partition was altered after the transaction's MVCC snapshot was taken.
+/// The catalog row that the snapshot sees then has a committed `xmax`.
+const WAS_ALTERED: &str = "exists (
+    select from pg_current_snapshot() s, (
+        select xmax from pg_class where oid = any(c.oid || array(select relid::oid from pg_partition_tree(c.oid)))
+        union all select xmax from pg_attribute where attrelid = c.oid
+    ) old
+    where case when age(old.xmax) <= age(pg_snapshot_xmin(s)::xid) then 'committed' = pg_xact_status(
+        (pg_snapshot_xmin(s)::text::int8 + age(pg_snapshot_xmin(s)::xid) - age(old.xmax))::text::xid8) end)";
+
 /// Opens the chunk's transaction. Returns one row about the table, and then one for each column of the index.
 ///
-/// The lock precedes the MVCC snapshot, which would otherwise find a rewritten table empty. Sorting is disabled because,
-/// with poor statistics, the planner would sort the rest of the table for each chunk.
+/// A query locks the table and its partitions, because `LOCK TABLE` is not allowed with column privileges. It takes the
+/// MVCC snapshot before the lock, and would find a table that was rewritten in between empty, so that counts as a change.
+/// Sorting is disabled because, with poor statistics, the planner would sort the rest of the table for each chunk.
 pub(super) fn begin(table: &CapturedTable, index: &UniqueIndex) -> String {
     let (details, entry) = (&table.details, table.publication_entry);
     let (oid, name, index) = (details.oid, literal(&details.name.quoted()), literal(&index.name));
@@ -32,11 +43,12 @@ pub(super) fn begin(table: &CapturedTable, index: &UniqueIndex) -> String {
     format!(
         "begin isolation level repeatable read, read only;
         set local enable_sort = off; set local jit = off; set local max_parallel_workers_per_gather = 0;
-        lock table {relation} in access share mode;
+        select 1 from {relation} limit 0;
         select pg_current_snapshot(), pg_is_in_recovery(), {HIDES_ROWS},
             c.oid = {oid} and ({entry} = 0 or exists (select from pg_publication_rel where oid = {entry})) and {columns} = (
                 select string_agg(concat_ws(' ', attnum, atttypid, atttypmod, attname) || '/', '' order by attnum)
-                from pg_attribute where attrelid = c.oid and attnum > 0 and not attisdropped),
+                from pg_attribute where attrelid = c.oid and attnum > 0 and not attisdropped)
+                and not {WAS_ALTERED},
             (select (sum(reltuples) filter (where reltuples >= 0))::int8 from pg_class
              where relkind = 'r' and (oid = c.oid or oid in (select relid from pg_partition_tree(c.oid))))
         from pg_class c where c.oid = {name}::regclass;
@@ -98,9 +110,12 @@ pub(super) fn select(read: &Read, key: &[KeyColumn], direction: &str, limit: usi
     let conditions = bounds(read).map(|(operator, values)| {
         format!(" and ({}) {operator} ({})", list(key.iter().take(values.len()).map(qualified)), typed(values, key))
     });
+    // The role need not have the privilege to read an excluded column.
+    let value =
+        |name: &String| if table.excluded_columns.contains(name) { "null".to_owned() } else { identifier(name) };
     format!(
         "select {} from {} t where ({}){} order by {} limit {limit}",
-        list(table.columns.iter().map(|column| identifier(&column.name))),
+        list(table.columns.iter().map(|column| value(&column.name))),
         relation(table),
         table.row_filter,
         conditions.collect::<String>(),

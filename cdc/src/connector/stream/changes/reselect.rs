@@ -45,12 +45,17 @@ impl<'a> Reselector<'a> {
             format!(" AND {} = {}", identifier(name), literal(&String::from_utf8_lossy(value)))
         };
         let key: String = wanted.key.iter().map(equals).collect();
-        // Another table may have taken the name, and an inheritance child may have the same key.
-        let query = format!(
-            "SELECT {} FROM {} WHERE (tableoid = {oid} OR tableoid IN (SELECT relid FROM pg_partition_tree({oid}))){key} LIMIT 2",
-            columns.join(", "),
-            table.quoted()
-        );
+        // Another table may have taken the name, and an inheritance child may have the same key. `tableoid` would tell
+        // them apart, but column privileges do not cover it.
+        let (columns, name) = (columns.join(", "), table.quoted());
+        let select = |only: &str, kind: char| {
+            format!(
+                "SELECT {columns} FROM {only} {name} WHERE {}::regclass = {oid}::oid
+                    AND (SELECT relkind = '{kind}' FROM pg_class WHERE oid = {oid}){key}",
+                literal(&name)
+            )
+        };
+        let query = format!("{} UNION ALL {} LIMIT 2", select("ONLY", 'r'), select("", 'p'));
         let late = |_| {
             ReplicationError::Lost(format!("reselecting from {table} took more than {} s", TIMEOUT.as_secs()).into())
         };
