@@ -26,6 +26,10 @@ pub struct ClientOptions {
     /// connection or has an unknown host name, or if one lacks an API that connecting needs. By default they are retried
     /// until the request timeout. A client that has connected always retries.
     pub fail_if_unreachable: bool,
+    /// Whether producers leave the creation of topics to the caller. They then never ask a broker to create one, and the
+    /// records for a topic that was deleted or recreated since their first one fail with UNKNOWN_TOPIC_ID.
+    #[doc(hidden)]
+    pub keeps_topics: bool,
 }
 
 impl Default for ClientOptions {
@@ -36,6 +40,7 @@ impl Default for ClientOptions {
             stop_on_cluster_change: false,
             max_response_size: None,
             fail_if_unreachable: false,
+            keeps_topics: false,
         }
     }
 }

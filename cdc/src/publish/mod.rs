@@ -13,6 +13,7 @@ pub(crate) mod scripted;
 
 use std::error::Error;
 use std::future::Future;
+use std::sync::Arc;
 
 use thiserror::Error;
 
@@ -122,6 +123,19 @@ pub trait Publisher: Send + Sync {
     /// # Errors
     /// [`PublishError`].
     fn ensure_topic(&mut self, topic: &str) -> impl Future<Output = Result<(), PublishError>> + Send;
+
+    /// The current id of each topic, after creating those that are missing. It is `None` if the topic cannot be created
+    /// or the cluster reports no id. While no topic has changed, this is one request.
+    ///
+    /// # Errors
+    /// [`PublishError`].
+    #[doc(hidden)]
+    fn topic_ids(
+        &mut self,
+        topics: &[Arc<str>],
+    ) -> impl Future<Output = Result<Vec<Option<u128>>, PublishError>> + Send {
+        std::future::ready(Ok(vec![None; topics.len()]))
+    }
 
     /// The number of partitions of a topic that exists.
     ///

@@ -118,6 +118,20 @@ impl Admin {
         topics.iter().map(|name| describe(name, answered.remove(name))).collect()
     }
 
+    /// The id of each topic, in one request: `None` if it does not exist, and nil if the cluster does not report it.
+    ///
+    /// # Errors
+    /// [`AdminError::Client`] when there was no response.
+    #[doc(hidden)]
+    pub async fn topic_ids(&self, topics: &[String]) -> Result<Vec<Option<Uuid>>, AdminError> {
+        let id = |topic: MetadataResponseTopic| {
+            let exists = topic.error_code != ErrorCode::UnknownTopicOrPartition.code();
+            Some((topic.name?, exists.then_some(topic.topic_id)))
+        };
+        let ids: HashMap<_, _> = self.metadata(Some(topics)).await?.topics.into_iter().filter_map(id).collect();
+        Ok(topics.iter().map(|name| ids.get(name).copied().unwrap_or(Some(Uuid::nil()))).collect())
+    }
+
     async fn metadata(&self, topics: Option<&[String]>) -> Result<MetadataResponse, AdminError> {
         let named = |name: &String| MetadataRequestTopic { topic_id: Uuid::nil(), name: Some(name.clone()) };
         let request = MetadataRequest {

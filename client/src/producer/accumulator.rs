@@ -12,6 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use pillion_wire::ErrorCode;
+use uuid::Uuid;
 
 use super::ProduceError;
 use super::batch::{Batch, Pending};
@@ -37,12 +38,27 @@ pub(super) struct Slot(usize);
 #[derive(Debug)]
 struct Partition {
     topic: Arc<str>,
+    /// The topic's id at the first record, if [`Settings::keeps_topics`].
+    topic_id: Option<Uuid>,
     index: i32,
     queue: PartitionQueue,
     /// Whether it stands in [`Accumulator::active`].
     active: bool,
     /// The last transaction it was added to.
     enlisted: u64,
+}
+
+impl Partition {
+    /// Whether the topic that the producer keeps to was deleted or recreated.
+    fn is_deleted(&self, cluster: &Cluster) -> bool {
+        self.topic_id.and_then(|id| Some((id, cluster.topic(&self.topic)?))).is_some_and(|(id, now)| {
+            now.error == ErrorCode::UnknownTopicOrPartition || (!id.is_nil() && !now.id.is_nil() && now.id != id)
+        })
+    }
+
+    fn deleted(&self) -> ProduceError {
+        ProduceError::Topic { topic: self.topic.to_string(), code: ErrorCode::UnknownTopicId }
+    }
 }
 
 /// Everything a producer holds.
@@ -122,7 +138,10 @@ impl Accumulator {
         };
         let Some(slot) = queue.route(&pending, is_open) else {
             let partition = pending.partition.unwrap_or(-1);
-            let error = ProduceError::UnknownPartition { topic: topic.to_owned(), partition };
+            let error = match &partitions[queue.slots[0]] {
+                first if first.is_deleted(cluster) => first.deleted(),
+                _ => ProduceError::UnknownPartition { topic: topic.to_owned(), partition },
+            };
             self.gate.fail(transaction, &AbortCause::of_record(&error));
             return Err(Box::new((pending, error)));
         };
@@ -164,6 +183,11 @@ impl Accumulator {
     fn learn_topic(&mut self, name: &str, cluster: &Cluster) {
         let Some(known) = cluster.topic(name).filter(|topic| topic.is_usable()) else { return };
         let Some(queue) = self.topics.get_mut(name) else { return };
+        if queue.slots.first().is_some_and(|slot| self.partitions[*slot].is_deleted(cluster)) {
+            queue.changed = None;
+            return;
+        }
+        let topic_id = self.settings.keeps_topics.then_some(known.id);
         let (before, now) = (queue.slots.len(), known.partitions.len());
         queue.changed = (self.settings.keeps_partitions && before > 0 && before != now).then_some(now);
         if queue.changed.is_some() {
@@ -173,7 +197,7 @@ impl Accumulator {
             queue.slots.push(self.partitions.len());
             let (topic, index) = (known.name.clone(), index as i32);
             let queue = PartitionQueue::default();
-            self.partitions.push(Partition { topic, index, queue, active: false, enlisted: 0 });
+            self.partitions.push(Partition { topic, topic_id, index, queue, active: false, enlisted: 0 });
         }
     }
 
@@ -212,6 +236,10 @@ impl Accumulator {
         let partition = &self.partitions[slot];
         let head = partition.queue.head()?;
         wants.by(head.deadline);
+        if partition.is_deleted(cluster) {
+            wants.by(now);
+            return None;
+        }
         if head.deadline <= now || !self.gate.admits(head.transaction) {
             return None;
         }
@@ -343,6 +371,20 @@ impl Accumulator {
         let overdue = |deadlines: &VecDeque<Instant>| deadlines.front().is_some_and(|deadline| *deadline <= now);
         expired.brokers.extend(self.in_flight.iter().filter(|(_, due)| overdue(due)).map(|(node, _)| *node));
         expired
+    }
+
+    /// Fails the batches that wait for a deleted topic.
+    pub(super) fn refuse_deleted(&mut self, cluster: &Cluster) -> Vec<Settled> {
+        let mut refused = Vec::new();
+        for slot in &self.active {
+            let partition = &mut self.partitions[*slot];
+            if partition.is_deleted(cluster) {
+                let batches = partition.queue.take_all().into_iter();
+                refused.extend(batches.map(|batch| Settled::Done(batch, Err(partition.deleted()))));
+            }
+        }
+        self.note_failures(&refused);
+        refused
     }
 
     /// Ends the producer: what waits and what comes later fails with `error`.

@@ -99,6 +99,11 @@ impl Dispatch {
         })
     }
 
+    /// Notes that a topic is in use.
+    pub(super) fn track(&self, topic: &str) {
+        self.client.metadata.track(topic, !self.client.connector.options.keeps_topics);
+    }
+
     /// Sends what can be sent, unless another thread is at it; wakes the task when it has something to see to.
     pub(super) fn drive(&self) {
         let Some(wants) = self.send_all() else { return };
@@ -301,8 +306,11 @@ impl Dispatch {
         self.lock().accumulator.ended().cloned()
     }
 
-    /// Gives up what has waited too long.
+    /// Gives up what has waited too long, or waits for a deleted topic.
     pub(super) fn expire(&self) {
+        let cluster = self.client.metadata.cluster();
+        let refused = self.lock().accumulator.refuse_deleted(&cluster);
+        self.settle(refused);
         let expired = self.lock().accumulator.expire(Instant::now());
         self.settle(expired.batches);
         for (pending, error) in expired.records {

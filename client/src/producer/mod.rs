@@ -85,6 +85,7 @@ impl Producer {
             compression: config.compression,
             idempotent,
             keeps_partitions: config.keeps_partitions,
+            keeps_topics: client.connector.options.keeps_topics,
             backoff: client.connector.backoff,
             random: rand::random,
         });
@@ -115,7 +116,7 @@ impl Producer {
         let (topic, partition, record) = parts(record);
         let bytes = self.checked_size(&record)?;
         let memory = self.room_for(bytes).await?;
-        self.dispatch.client.metadata.track(&topic, true);
+        self.dispatch.track(&topic);
         let (delivery, fate) = oneshot::channel();
         let queued = Instant::now();
         let deadline = queued + self.dispatch.delivery_timeout;
@@ -164,7 +165,7 @@ impl Producer {
             let mut tracked: Option<Arc<str>> = None;
             for ((topic, ..), ..) in &taken {
                 if tracked.as_ref() != Some(topic) {
-                    self.dispatch.client.metadata.track(topic, true);
+                    self.dispatch.track(topic);
                     tracked = Some(topic.clone());
                 }
             }

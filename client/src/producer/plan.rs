@@ -24,6 +24,8 @@ pub(super) struct Settings {
     pub(super) idempotent: bool,
     /// Whether keys must stay in their partitions.
     pub(super) keeps_partitions: bool,
+    /// Whether records fail once their topic is deleted or recreated.
+    pub(super) keeps_topics: bool,
     pub(super) backoff: Backoff,
     /// Where the backoff's jitter comes from: numbers in 0..1.
     pub(super) random: fn() -> f64,

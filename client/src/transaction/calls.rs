@@ -29,6 +29,8 @@ const SECOND: i16 = 2;
 const END_TXN_V2: i16 = 5;
 const TXN_OFFSET_COMMIT_V2: i16 = 5;
 const ADD_PARTITIONS_NEWEST: i16 = 3;
+/// A topic that is still unknown after this many retries counts as deleted.
+const UNKNOWN_TOPIC_RETRIES: u32 = 4;
 
 /// What asks the coordinators.
 pub(super) struct Calls {
@@ -191,8 +193,13 @@ impl Calls {
                     let judged = codes(&response).into_iter().map(ErrorCode::from_code);
                     let judged = judged.map(|code| (judge(call, code), code)).max_by_key(|(verdict, _)| *verdict);
                     let (verdict, code) = judged.unwrap_or((Verdict::Done, ErrorCode::None));
+                    // The coordinator may learn of a new topic a moment after the producer.
+                    let is_deleted = code == ErrorCode::UnknownTopicOrPartition && failures >= UNKNOWN_TOPIC_RETRIES;
                     match verdict {
                         Verdict::Done => return Ok((response, protocol)),
+                        _ if is_deleted && self.client.connector.options.keeps_topics => {
+                            return Err(CallError::Refused { api: R::API, code, verdict: Verdict::Abortable });
+                        }
                         Verdict::Concurrent => collisions += 1,
                         Verdict::Retry | Verdict::NotAttempted => failures += 1,
                         Verdict::FindAgain => {

@@ -20,6 +20,7 @@ mod console_limits;
 mod consumed;
 mod debezium_files;
 mod debezium_records;
+mod deleted_topics;
 mod demo;
 mod input_files;
 mod kills;

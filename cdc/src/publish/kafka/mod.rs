@@ -4,8 +4,10 @@
 mod commit_limit;
 mod errors;
 pub(crate) mod inspection;
+mod last_commit;
 mod partition_counts;
 pub(crate) mod progress_topic;
+mod recreated;
 mod topic_rules;
 mod topics;
 mod transactional;
@@ -28,6 +30,7 @@ use crate::progress::{Progress, SourceName};
 use crate::router::OutboxEvent;
 use commit_limit::CommitLimit;
 use errors::{of_admin, of_client, of_produce, of_transaction};
+use last_commit::{LastCommit, PendingCommit};
 use partition_counts::PartitionCounts;
 use topics::Topics;
 use transactional::Transactions;
@@ -41,6 +44,7 @@ pub(crate) struct KafkaCluster {
     /// Of all its publishers.
     partition_counts: Arc<Mutex<PartitionCounts>>,
     commit_limit: Arc<Mutex<CommitLimit>>,
+    last_commit: LastCommit,
 }
 
 /// A client with its producer.
@@ -63,29 +67,34 @@ pub(crate) enum KafkaOutcome {
     /// Each record's acknowledgement says it all.
     Acknowledged,
     /// The transaction's.
-    Transaction(TransactionOutcome),
+    Transaction(TransactionOutcome, PendingCommit),
 }
 
 impl KafkaCluster {
     pub(crate) fn new(config: &ConnectorConfig) -> KafkaCluster {
         let commit_limit = Arc::new(Mutex::new(CommitLimit::new(config.kafka.transaction_timeout)));
-        KafkaCluster { config: config.clone(), partition_counts: Arc::default(), commit_limit }
+        KafkaCluster {
+            config: config.clone(),
+            partition_counts: Arc::default(),
+            commit_limit,
+            last_commit: LastCommit::default(),
+        }
     }
 
     /// Connects a client that stops when it finds another cluster at the same address: progress that was read from one
     /// cluster says nothing about the other.
     pub(crate) async fn client(&self) -> Result<Client, ClientError> {
-        self.connect_client(false).await
+        self.connect_client(|_| ()).await
     }
 
     /// As [`KafkaCluster::client`], for a command that a person waits for: a refused connection is not retried.
     pub(crate) async fn command_client(&self) -> Result<Client, ClientError> {
-        self.connect_client(true).await
+        self.connect_client(|options| options.fail_if_unreachable = true).await
     }
 
-    async fn connect_client(&self, fail_if_unreachable: bool) -> Result<Client, ClientError> {
+    async fn connect_client(&self, adjust: fn(&mut ClientOptions)) -> Result<Client, ClientError> {
         let mut options = ClientOptions::default();
-        options.fail_if_unreachable = fail_if_unreachable;
+        adjust(&mut options);
         options.connections_max_idle = self.config.kafka.connections_max_idle;
         options.max_request_size = self.config.kafka.max_request_size;
         options.stop_on_cluster_change = true;
@@ -135,7 +144,8 @@ impl Cluster for KafkaCluster {
     type Publisher = KafkaPublisher;
 
     async fn connect(&self, source: &SourceName) -> Result<KafkaPublisher, PublishError> {
-        let client = self.client().await.map_err(of_client)?;
+        // A deleted topic then fails this publisher, and the next one creates it with its settings.
+        let client = self.connect_client(|options| options.keeps_topics = true).await.map_err(of_client)?;
         let topics = Topics::new(client.admin(), &self.config, Arc::clone(&self.partition_counts));
         // A producer of its own each time: what an earlier one had queued must not come after what is sent again.
         let producer = match self.config.delivery {
@@ -192,7 +202,11 @@ impl Publisher for KafkaPublisher {
     }
 
     async fn ensure_topic(&mut self, topic: &str) -> Result<(), PublishError> {
-        self.topics.ensure(topic).await
+        self.topics.ensure(topic).await.map(drop)
+    }
+
+    async fn topic_ids(&mut self, topics: &[Arc<str>]) -> Result<Vec<Option<u128>>, PublishError> {
+        self.topics.ids(topics).await
     }
 
     async fn partition_count(&mut self, topic: &str) -> Result<usize, PublishError> {
@@ -226,7 +240,8 @@ impl Publisher for KafkaPublisher {
         match &mut self.producer {
             KafkaProducer::Idempotent(_) => Ok(KafkaOutcome::Acknowledged),
             KafkaProducer::Transactional(transactions) => {
-                transactions.commit(progress, self.topics.progress_headers()).await.map(KafkaOutcome::Transaction)
+                let (outcome, pending) = transactions.commit(progress, self.topics.progress_headers()).await?;
+                Ok(KafkaOutcome::Transaction(outcome, pending))
             }
         }
     }
@@ -274,7 +289,10 @@ impl Future for KafkaOutcome {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
         match &mut *self {
             KafkaOutcome::Acknowledged => Poll::Ready(Ok(())),
-            KafkaOutcome::Transaction(outcome) => Pin::new(outcome).poll(context).map_err(of_transaction),
+            KafkaOutcome::Transaction(outcome, pending) => Pin::new(outcome).poll(context).map(|result| {
+                pending.settle(&result);
+                result.map_err(of_transaction)
+            }),
         }
     }
 }

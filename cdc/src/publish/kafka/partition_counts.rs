@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! header: key "partitions:" and the topic's name, value the number in decimal digits
+//! header: key "topic-ids", value four bytes for each of those headers: a hash of the topic's id, or zero
 //! ```
 
 use std::collections::BTreeMap;
@@ -15,6 +16,7 @@ use thiserror::Error;
 use crate::config::OnPartitionsChanged;
 
 const HEADER_PREFIX: &str = "partitions:";
+const IDS_HEADER: &str = "topic-ids";
 /// Topics that are remembered.
 const TOPICS_MAX: usize = 10_000;
 /// Those of them that every progress record names: the first that were seen.
@@ -36,19 +38,45 @@ pub(super) struct PartitionsChanged {
 pub(super) struct PartitionCounts {
     by_topic: BTreeMap<String, usize>,
     headers: Vec<Header>,
+    /// The hash of each topic's id. A recreated topic has another one, and none of the keys that were placed.
+    ids: BTreeMap<String, u32>,
 }
 
 impl PartitionCounts {
-    /// What a progress record's headers say; others among them are passed over.
-    pub(super) fn of(headers: &[Header]) -> PartitionCounts {
-        let mut counts = PartitionCounts::default();
+    /// Takes the counts of a progress record's headers in place of its own. Other headers are ignored.
+    pub(super) fn resume(&mut self, headers: &[Header]) {
+        (self.by_topic, self.headers) = Default::default();
+        let ids = headers.iter().find(|header| &*header.key == IDS_HEADER).and_then(|header| header.value.as_deref());
+        let mut ids = ids.unwrap_or_default().as_chunks().0.iter().copied().map(u32::from_be_bytes);
         for Header { key, value } in headers {
             let count = value.as_deref().and_then(|value| str::from_utf8(value).ok()?.parse().ok());
             if let Some((topic, count)) = key.strip_prefix(HEADER_PREFIX).zip(count) {
-                counts.remember(topic, count);
+                self.remember(topic, count);
+                self.ids.extend(ids.next().filter(|id| *id != 0).map(|id| (topic.to_owned(), id)));
             }
         }
-        counts
+    }
+
+    /// Whether the topic had this id when it was last seen; `None` if either id is unknown.
+    pub(super) fn has_id(&self, topic: &str, id: u128) -> Option<bool> {
+        self.ids.get(topic).filter(|_| id != 0).map(|known| *known == hash(id))
+    }
+
+    pub(super) fn set_id(&mut self, topic: &str, id: u128) {
+        if id != 0 && (self.ids.len() < TOPICS_MAX || self.ids.contains_key(topic)) {
+            self.ids.insert(topic.to_owned(), hash(id));
+        }
+    }
+
+    /// The topics whose ids are known.
+    pub(super) fn identified(&self) -> Vec<String> {
+        self.ids.keys().cloned().collect()
+    }
+
+    /// Forgets a topic that was deleted. Returns whether it was known.
+    pub(super) fn forget(&mut self, topic: &str) -> bool {
+        self.headers.retain(|header| header.key.strip_prefix(HEADER_PREFIX) != Some(topic));
+        self.by_topic.remove(topic).is_some() | self.ids.remove(topic).is_some()
     }
 
     /// Remembers what a topic has `now`, unless it had another number and that is to stop the connector.
@@ -71,7 +99,10 @@ impl PartitionCounts {
 
     /// For the next progress record.
     pub(super) fn headers(&self) -> Vec<Header> {
-        self.headers.clone()
+        let id = |header: &Header| self.ids.get(&header.key[HEADER_PREFIX.len()..]).copied().unwrap_or(0);
+        let ids: Vec<u8> = self.headers.iter().map(id).flat_map(u32::to_be_bytes).collect();
+        let ids = (!ids.is_empty()).then(|| Header { key: IDS_HEADER.into(), value: Some(ids.into()) });
+        self.headers.iter().cloned().chain(ids).collect()
     }
 
     fn remember(&mut self, topic: &str, count: usize) {
@@ -84,4 +115,9 @@ impl PartitionCounts {
             self.headers.push(Header { key, value: Some(count.to_string().into()) });
         }
     }
+}
+
+/// Never zero.
+fn hash(id: u128) -> u32 {
+    ((id ^ id >> 32 ^ id >> 64 ^ id >> 96) as u32).max(1)
 }

@@ -105,7 +105,7 @@ pub(crate) fn other_system<'t>(topic: &'t str, source: &SourceName) -> Option<&'
 }
 
 /// The settings to create a progress topic with, best first: topic policies may refuse all but the last.
-fn alternatives(topic: &str, creation: &TopicCreation) -> Vec<NewTopic> {
+pub(super) fn alternatives(topic: &str, creation: &TopicCreation) -> Vec<NewTopic> {
     let TopicSettings { partitions, replication_factor, configs: of_events } = creation.of(topic);
     let durability = creation.durability_of(topic);
     let with = |partitions, extra: &[(&str, &str)]| {
@@ -147,12 +147,12 @@ pub(crate) async fn create(
     result
 }
 
-/// Creates the topic if it is missing, and warns about the settings of one that exists.
+/// Creates the topic if it is missing, and warns about the settings of one that exists. Returns whether it was missing.
 ///
 /// # Errors
 /// [`PublishError`].
-pub(super) async fn ensure(admin: &Admin, topic: &str, creation: &TopicCreation) -> Result<(), PublishError> {
-    let Err(reason) = create(admin, topic, creation, false).await else { return Ok(()) };
+pub(super) async fn ensure(admin: &Admin, topic: &str, creation: &TopicCreation) -> Result<bool, PublishError> {
+    let Err(reason) = create(admin, topic, creation, false).await else { return Ok(true) };
     let code = reason.error_code();
     // Producing may be allowed where creating is not.
     let may_exist = matches!(reason, AdminError::Refused { .. });
@@ -160,7 +160,7 @@ pub(super) async fn ensure(admin: &Admin, topic: &str, creation: &TopicCreation)
         if let Some(warning) = unsafe_settings(admin, topic, creation).await {
             tracing::warn!("{warning}");
         }
-        return Ok(());
+        return Ok(false);
     }
     if is_refused_setting(&reason) || code == Some(ErrorCode::InvalidTopicException) {
         return Err(PublishError::Refused(ProgressTopicError::Refused { topic: topic.to_owned(), reason }.into()));
@@ -168,7 +168,7 @@ pub(super) async fn ensure(admin: &Admin, topic: &str, creation: &TopicCreation)
     Err(of_admin(reason))
 }
 
-/// Describes the settings of an existing progress topic that could lose its record. The connector never alters a topic.
+/// Describes the settings of an existing progress topic that could lose its record.
 pub(crate) async fn unsafe_settings(admin: &Admin, topic: &str, creation: &TopicCreation) -> Option<String> {
     let described = admin.describe_configs(vec![ConfigResource::Topic(topic.to_owned())]).await;
     let actual = described.ok()?.pop()?.result.ok()?;

@@ -1,11 +1,17 @@
 use std::time::Duration;
 
-use pillion_client::{AbortCause, ErrorCode, ProduceError};
+use pillion_client::{AbortCause, ErrorCode, ProduceError, TransactionError};
 
 use super::of_produce;
 use super::partition_counts::PartitionCounts;
 use crate::config::OnPartitionsChanged::{Allow, Stop};
 use crate::publish::PublishError;
+
+fn resume(counts: &PartitionCounts) -> PartitionCounts {
+    let mut resumed = PartitionCounts::default();
+    resumed.resume(&counts.headers());
+    resumed
+}
 
 fn refused(code: ErrorCode) -> PublishError {
     of_produce(ProduceError::Broker { topic: "t".to_owned(), partition: 0, code, message: None })
@@ -47,7 +53,7 @@ fn numbers_of_partitions_are_held_for_many_topics_and_handed_on_for_the_first() 
     let mut counts = PartitionCounts::default();
     let topics: Vec<String> = (0..200).map(|number| format!("topic-{number}")).collect();
     topics.iter().for_each(|topic| counts.check(topic, 2, Stop).unwrap());
-    let mut resumed = PartitionCounts::of(&counts.headers());
+    let mut resumed = resume(&counts);
     let held =
         |counts: &mut PartitionCounts| topics.iter().take_while(|topic| counts.check(topic, 3, Stop).is_err()).count();
     assert_eq!((held(&mut counts), held(&mut resumed)), (200, 128));
@@ -60,7 +66,21 @@ fn a_change_that_was_allowed_is_what_counts_from_then_on_and_other_topics_stay_h
     for (topic, now, on_change) in [("grown", 2, Stop), ("quiet", 2, Stop), ("grown", 3, Allow)] {
         counts.check(topic, now, on_change).unwrap();
     }
-    let mut resumed = PartitionCounts::of(&counts.headers());
+    let mut resumed = resume(&counts);
     assert_eq!(resumed.check("grown", 4, Stop).unwrap_err().before, 3);
     assert_eq!(resumed.check("quiet", 4, Stop).unwrap_err().before, 2);
+}
+
+#[test]
+fn the_last_commit_is_certain_only_if_no_later_one_can_have_succeeded() {
+    let last = super::LastCommit::default();
+    last.reset("progress", Some("read".into()));
+    let [first, second, _third] = ["first", "second", "third"].map(|record| last.begin(record.into()));
+    first.settle(&Ok(()));
+    assert_eq!(last.certain("progress"), None);
+    second
+        .settle(&Err(TransactionError::Aborted { transactional_id: String::new(), source: AbortCause::Caller.into() }));
+    assert_eq!((last.certain("progress"), last.certain("other")), (Some("first".into()), None));
+    last.begin("unknown".into()).settle(&Err(TransactionError::Closed));
+    assert_eq!(last.certain("progress"), None);
 }

@@ -10,7 +10,7 @@ use pillion_client::{Admin, ConfigResource, ErrorCode, Header, NewTopic};
 use super::errors::of_admin;
 use super::partition_counts::PartitionCounts;
 use super::topic_rules::TopicRules;
-use super::{CREATE_TIMEOUT, progress_topic};
+use super::{CREATE_TIMEOUT, progress_topic, recreated};
 use crate::config::{ConnectorConfig, OnPartitionsChanged, TopicCreation, TopicSettings};
 use crate::progress::SourceName;
 use crate::publish::PublishError;
@@ -32,6 +32,8 @@ pub(super) struct Topics {
     max_request_size: Option<usize>,
     /// Those whose partitions this publisher has counted; from then on its producer minds them.
     counted: BTreeSet<Arc<str>>,
+    /// Missing topics that the cluster has refused to create for [`ids`](Self::ids).
+    refused: BTreeSet<Arc<str>>,
 }
 
 impl Topics {
@@ -44,16 +46,55 @@ impl Topics {
             on_partitions_changed: config.on_partitions_changed,
             max_request_size: config.kafka.max_request_size,
             counted: BTreeSet::new(),
+            refused: BTreeSet::new(),
         }
     }
 
-    /// Makes a topic for records if it is missing.
+    /// Creates a topic for records if it is missing, and restores its settings if another client has recreated it.
+    /// Returns its id, or zero.
     ///
     /// # Errors
     /// [`PublishError`].
-    pub(super) async fn ensure(&self, topic: &str) -> Result<(), PublishError> {
+    pub(super) async fn ensure(&self, topic: &str) -> Result<u128, PublishError> {
+        let is_new = self.create(self.wanted(topic)).await?;
+        self.identify(topic, is_new, [self.wanted(topic)]).await
+    }
+
+    /// See [`Publisher::topic_ids`](crate::publish::Publisher::topic_ids).
+    ///
+    /// # Errors
+    /// [`PublishError`].
+    pub(super) async fn ids(&mut self, topics: &[Arc<str>]) -> Result<Vec<Option<u128>>, PublishError> {
+        if topics.is_empty() {
+            return Ok(Vec::new());
+        }
+        let names: Vec<String> = topics.iter().map(ToString::to_string).collect();
+        let mut ids = Vec::with_capacity(topics.len());
+        for (topic, id) in topics.iter().zip(self.admin.topic_ids(&names).await.map_err(of_admin)?) {
+            let id = match id.map(|id| id.as_u128()) {
+                Some(id) if self.partition_counts.lock().has_id(topic, id) != Some(false) => {
+                    self.partition_counts.lock().set_id(topic, id);
+                    id
+                }
+                Some(_) => self.ensure(topic).await?,
+                None if self.refused.contains(topic) || self.refused.len() >= ASKED_MAX => 0,
+                None => match self.create(self.wanted(topic)).await {
+                    Ok(is_new) => self.identify(topic, is_new, [self.wanted(topic)]).await?,
+                    // The topic's first record reports the cause. Until then the other topics continue.
+                    Err(_) => {
+                        self.refused.insert(Arc::clone(topic));
+                        0
+                    }
+                },
+            };
+            ids.push((id != 0).then_some(id));
+        }
+        Ok(ids)
+    }
+
+    fn wanted(&self, topic: &str) -> NewTopic {
         let TopicSettings { partitions, replication_factor, configs } = self.creation.of(topic);
-        self.make(NewTopic { partitions, replication_factor, configs, ..NewTopic::new(topic) }).await
+        NewTopic { partitions, replication_factor, configs, ..NewTopic::new(topic) }
     }
 
     pub(super) fn is_counted(&self, topic: &str) -> bool {
@@ -82,7 +123,7 @@ impl Topics {
 
     /// Goes by what the last progress record says of the topics: another connector may have written it.
     pub(super) fn resume(&self, progress_headers: &[Header]) {
-        *self.partition_counts.lock() = PartitionCounts::of(progress_headers);
+        self.partition_counts.lock().resume(progress_headers);
     }
 
     /// Makes a topic for progress records if it is missing.
@@ -90,7 +131,23 @@ impl Topics {
     /// # Errors
     /// [`PublishError`].
     pub(super) async fn ensure_progress(&self, topic: &str) -> Result<(), PublishError> {
-        progress_topic::ensure(&self.admin, topic, &self.creation).await
+        let is_new = progress_topic::ensure(&self.admin, topic, &self.creation).await?;
+        // Only partition 0 is used.
+        let alternatives = progress_topic::alternatives(topic, &self.creation).into_iter();
+        self.identify(topic, is_new, alternatives.map(|wanted| NewTopic { partitions: -1, ..wanted })).await.map(drop)
+    }
+
+    /// Whether a topic other than `progress_topic` is still the one that was published to. If none is, the cluster may
+    /// have lost all its data.
+    ///
+    /// # Errors
+    /// [`PublishError`].
+    pub(super) async fn has_survivor(&self, progress_topic: &str) -> Result<bool, PublishError> {
+        let mut topics = self.partition_counts.lock().identified();
+        topics.retain(|topic| topic != progress_topic);
+        let ids = self.admin.topic_ids(&topics).await.map_err(of_admin)?;
+        let known = self.partition_counts.lock();
+        Ok(topics.iter().zip(ids).any(|(topic, id)| id.and_then(|id| known.has_id(topic, id.as_u128())) == Some(true)))
     }
 
     /// Another database system that has a progress topic under the name of `source`'s slot.
@@ -128,10 +185,17 @@ impl Topics {
     }
 
     pub(super) async fn partitions_of(&self, topic: &str) -> Result<usize, PublishError> {
+        self.describe(topic).await.map(|(_, partitions)| partitions)
+    }
+
+    /// The id, which is zero if the cluster has none, and the number of partitions.
+    async fn describe(&self, topic: &str) -> Result<(u128, usize), PublishError> {
         let mut looks = 1;
         loop {
             match self.admin.describe_topics(&[topic.to_owned()]).await {
-                Ok(described) => return Ok(described.iter().map(|topic| topic.partitions.len()).sum()),
+                Ok(found) => {
+                    return Ok(found.first().map_or((0, 0), |it| (it.topic_id.as_u128(), it.partitions.len())));
+                }
                 Err(error) if looks < LOOKS_MAX && error.error_code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
                 Err(error) => return Err(of_admin(error)),
             }
@@ -140,13 +204,43 @@ impl Topics {
         }
     }
 
-    async fn make(&self, wanted: NewTopic) -> Result<(), PublishError> {
+    /// Remembers the id of a topic that exists, and returns it. If another client has recreated the topic, it gets the
+    /// first of `alternatives` that the cluster accepts.
+    async fn identify(
+        &self,
+        topic: &str,
+        is_new: bool,
+        alternatives: impl IntoIterator<Item = NewTopic>,
+    ) -> Result<u128, PublishError> {
+        let (id, partitions) = self.describe(topic).await?;
+        let is_replaced = !is_new && self.partition_counts.lock().has_id(topic, id) == Some(false);
+        let mut restored = Ok(());
+        for wanted in alternatives.into_iter().filter(|_| is_replaced) {
+            restored = recreated::restore(&self.admin, &wanted, partitions).await;
+            if !matches!(restored, Err(PublishError::Refused(_))) {
+                break;
+            }
+        }
+        restored?;
+        let mut known = self.partition_counts.lock();
+        if (is_new || is_replaced) && known.forget(topic) {
+            tracing::warn!(
+                topic,
+                "the topic was deleted with its records; it exists again with its configured settings"
+            );
+        }
+        known.set_id(topic, id);
+        Ok(id)
+    }
+
+    /// Returns whether the topic was missing.
+    async fn create(&self, wanted: NewTopic) -> Result<bool, PublishError> {
         let topic = wanted.name.clone();
         let mut outcomes = self.admin.create_topics(vec![wanted], CREATE_TIMEOUT).await.map_err(of_admin)?;
-        let Some(Err(error)) = outcomes.pop().map(|outcome| outcome.result) else { return Ok(()) };
+        let Some(Err(error)) = outcomes.pop().map(|outcome| outcome.result) else { return Ok(true) };
         // Producing may be allowed where ACLs or a topic policy forbid creating the topic.
         let exists = error.error_code() == Some(ErrorCode::TopicAlreadyExists)
             || matches!(progress_topic::exists(&self.admin, &topic).await, Ok(true));
-        if exists { Ok(()) } else { Err(of_admin(error)) }
+        if exists { Ok(false) } else { Err(of_admin(error)) }
     }
 }

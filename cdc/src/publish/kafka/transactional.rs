@@ -15,6 +15,7 @@ use pillion_trace_context::causes;
 use super::KafkaCluster;
 use super::commit_limit::{CommitLimit, CommitTimer};
 use super::errors::{of_produce, of_transaction};
+use super::last_commit::{LastCommit, PendingCommit};
 use super::progress_topic::{self, Stored};
 use super::topics::Topics;
 use crate::progress::{self, Progress, SourceName};
@@ -31,6 +32,7 @@ pub(super) struct Transactions {
     producer: TransactionalProducer,
     timer: CommitTimer,
     limit: Arc<Mutex<CommitLimit>>,
+    last_commit: LastCommit,
     open: Option<Transaction>,
     /// Records of it, not handed to the producer yet: many at a time cost less.
     gathered: Vec<(ProducerRecord, Option<Watch>)>,
@@ -59,17 +61,27 @@ impl Transactions {
         let topic = cluster.config.kafka.progress_topic(source);
         topics.ensure_progress(&topic).await?;
         let key = Bytes::copy_from_slice(source.slot.as_bytes());
-        let stored = progress_topic::find(client, source, &topic, true).await?;
+        let mut stored = progress_topic::find(client, source, &topic, true).await?;
+        if let Some(record) = cluster.last_commit.certain(&topic).filter(|_| stored.is_none())
+            && topics.has_survivor(&topic).await?
+        {
+            let record = progress_record(topic.as_str().into(), &key, record, topics.progress_headers());
+            commit_alone(&producer, vec![record]).await?;
+            tracing::warn!(topic, "the progress record was deleted; restored it from memory");
+            stored = progress_topic::find(client, source, &topic, true).await?;
+        }
         if let Some(stored) = stored.as_ref().filter(|stored| stored.topic != topic) {
             move_progress(&producer, stored, &topic, &key).await?;
         }
         let (progress, headers) = stored.map(|stored| (stored.progress, stored.headers)).unzip();
+        cluster.last_commit.reset(&topic, progress.as_ref().map(progress::encode));
         topics.resume(&headers.unwrap_or_default());
         let other_system = if progress.is_none() { topics.other_system(source).await? } else { None };
         Ok(Transactions {
             client: client.clone(),
             timer: CommitTimer::new(producer.completed_transactions(), client.throttle_time()),
             limit: Arc::clone(&cluster.commit_limit),
+            last_commit: cluster.last_commit.clone(),
             producer,
             open: None,
             gathered: Vec::new(),
@@ -152,14 +164,15 @@ impl Transactions {
         &mut self,
         progress: &Progress,
         headers: Vec<Header>,
-    ) -> Result<TransactionOutcome, PublishError> {
-        let record = progress_record(self.topic.clone(), &self.key, progress::encode(progress), headers);
+    ) -> Result<(TransactionOutcome, PendingCommit), PublishError> {
+        let value = progress::encode(progress);
+        let record = progress_record(self.topic.clone(), &self.key, value.clone(), headers);
         self.gathered.push((record, None));
         self.flush().await?;
         self.commit_bytes_max();
         self.timer.commit(Instant::now());
         match self.open.take() {
-            Some(transaction) => Ok(transaction.commit()),
+            Some(transaction) => Ok((transaction.commit(), self.last_commit.begin(value))),
             None => unreachable!("it was opened above"),
         }
     }
@@ -217,6 +230,13 @@ fn progress_record(topic: Arc<str>, key: &Bytes, value: Bytes, headers: Vec<Head
     }
 }
 
+/// Writes `records` in a transaction of their own.
+async fn commit_alone(producer: &TransactionalProducer, records: Vec<ProducerRecord>) -> Result<(), PublishError> {
+    let transaction = producer.begin().await.map_err(of_transaction)?;
+    transaction.send_all(records.into_iter().map(|record| (record, None)).collect()).await.map_err(of_produce)?;
+    transaction.commit().await.map_err(of_transaction)
+}
+
 /// Copies the progress to `topic` and marks the old topic as stale, in one transaction.
 async fn move_progress(
     producer: &TransactionalProducer,
@@ -226,15 +246,10 @@ async fn move_progress(
 ) -> Result<(), PublishError> {
     let from = stored.topic.as_str();
     let records = vec![
-        (progress_record(topic.into(), key, progress::encode(&stored.progress), stored.headers.clone()), None),
-        (progress_record(from.into(), key, Progress::moved_to(topic), Vec::new()), None),
+        progress_record(topic.into(), key, progress::encode(&stored.progress), stored.headers.clone()),
+        progress_record(from.into(), key, Progress::moved_to(topic), Vec::new()),
     ];
-    let moving = async {
-        let transaction = producer.begin().await.map_err(of_transaction)?;
-        transaction.send_all(records).await.map_err(of_produce)?;
-        transaction.commit().await.map_err(of_transaction)
-    };
-    match moving.await {
+    match commit_alone(producer, records).await {
         Ok(()) => {
             tracing::info!(from, to = topic, "progress.topic.prefix has changed; moved the progress to the new topic");
             Ok(())

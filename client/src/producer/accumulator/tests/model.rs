@@ -35,6 +35,7 @@ pub(super) fn settings() -> Settings {
         compression: Compression::None,
         idempotent: true,
         keeps_partitions: false,
+        keeps_topics: false,
         backoff: Backoff { first: Duration::from_millis(100), max: Duration::from_secs(1) },
         random: || 0.5,
     }
