@@ -20,6 +20,8 @@ const BOUNDED_TEXT_TYPES: [u32; 2] = [1042, 1043];
 pub(super) struct Column {
     pub(super) name: String,
     pub(super) schema: Schema,
+    /// Its schema in the record key, if that has other enum labels.
+    pub(super) key_schema: Option<Box<Schema>>,
     /// Whether the column lists select it. A key column is in the key either way.
     pub(super) is_published: bool,
     /// `None` if a mask cannot be applied to the column's type, so that it is applied to PostgreSQL's text.
@@ -43,6 +45,10 @@ impl Column {
         let qualified = qualified(table, &column.name);
         let mask = options.masks.rule(&qualified).map(|rule| rule.mask.clone());
         let is_published = options.columns.allows(&qualified);
+        // A type that is not in the catalog keeps PostgreSQL's text.
+        let no_types = TypeCatalog::default();
+        let types =
+            if options.text_columns.iter().any(|pattern| pattern.matches(&qualified)) { &no_types } else { types };
         // In Debezium's keys, an excluded column is optional and has no default. Other bytes would move the keys.
         let mapper = ColumnMapper::new(column, details.filter(|_| is_published), types, &options.types);
         let mut schema = mapper.schema().clone();
@@ -66,7 +72,17 @@ impl Column {
             Some(_) => schema.with_parameter("masked", true),
         };
         let name = column.name.clone();
-        Column { name, schema, is_published, mapper: keeps_type.then_some(mapper), mask, length, zero, unavailable }
+        Column {
+            name,
+            schema,
+            key_schema: None,
+            is_published,
+            mapper: keeps_type.then_some(mapper),
+            mask,
+            length,
+            zero,
+            unavailable,
+        }
     }
 
     /// Whether the field's value depends on the cell.

@@ -63,7 +63,7 @@ impl Templates {
     ) -> Result<Templates, LayoutError> {
         let builder = Builder { options, database, table, topic, columns };
         let [key_format, value_format] = options.formats();
-        let key_part = builder.record("Key", None, key.iter().map(|index| builder.field(*index, *index)).collect())?;
+        let key_part = builder.record("Key", None, key.iter().map(|index| builder.key_field(*index)).collect())?;
         let value_part = if options.flatten.is_enabled { builder.flattened()? } else { builder.envelope()? };
         let avro_error = |error| LayoutError::AvroName(table.clone(), error);
         let key = (!key.is_empty()).then(|| Template::new(&key_part, key_format, format!("{topic}-key")));
@@ -127,6 +127,11 @@ impl Builder<'_> {
     fn field<S>(&self, index: usize, slot: S) -> (String, Part<S>) {
         let (column, [_, field_names]) = (&self.columns[index], self.options.adjustments());
         (field_names.field_name(&column.name), Part::slot(column.schema.clone(), slot))
+    }
+
+    fn key_field(&self, index: usize) -> (String, Part<usize>) {
+        let (name, part) = self.field(index, index);
+        (name, self.columns[index].key_schema.as_deref().map_or(part, |schema| Part::slot(schema.clone(), index)))
     }
 
     fn record<S>(

@@ -1,4 +1,4 @@
-//! The names that columns have had.
+//! The names that columns have had, and what is remembered of their types.
 //!
 //! Options select columns by name, so a rename would take a column out of its mask, or out of the record key. The stream
 //! describes columns only by name, but the catalog has their numbers, which a rename keeps. The names are
@@ -12,10 +12,15 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::error::LayoutError;
-use super::options::{CaptureOptions, qualified};
+use super::former_types::{FormerTypes, StoredTypes, chain};
+use super::key_labels::KeyLabels;
+use super::layout::default_key;
+use super::options::{CaptureOptions, Format, qualified};
 use super::patterns::Pattern;
-use crate::catalog::{CapturedTable, TableDetails};
+use super::schema::Schema;
+use crate::catalog::{CapturedTable, TableDetails, TypeCatalog, TypeKind};
 use crate::postgres::TableName;
+use crate::postgres::pgoutput::Column;
 
 const KEY_OPTION: &str = "message.key.columns";
 /// The most tables, and the most names per table. Beyond them the oldest are forgotten.
@@ -32,11 +37,15 @@ pub(crate) struct SelectedColumns {
     entries: BTreeMap<u32, BTreeMap<u32, BTreeSet<i16>>>,
     /// For each partitioned table by OID, its [`Partitioned`]. Each partition is the difference from the previous OID.
     partitioned: BTreeMap<u32, (Secrets, Vec<u32>)>,
+    #[serde(default, skip_serializing_if = "KeyLabels::is_empty")]
+    key_labels: KeyLabels,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    types: StoredTypes,
 }
 
 impl SelectedColumns {
     pub(crate) fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.entries.is_empty() && self.key_labels.is_empty() && self.types.is_empty()
     }
 }
 
@@ -54,6 +63,8 @@ struct Known {
     partitioned: BTreeMap<u32, Partitioned>,
     /// The hashes of the entries that have matched a column.
     matched: BTreeSet<u32>,
+    key_labels: KeyLabels,
+    types: FormerTypes,
 }
 
 /// A partitioned table with secret columns. A partition that is detached takes them along, under another table name.
@@ -92,6 +103,12 @@ impl History {
         }
         Names(names)
     }
+
+    /// The types of a described column, if `details` lacks them because its type was dropped.
+    pub(super) fn former_types(&self, column: &Column, details: &TableDetails) -> Option<TypeCatalog> {
+        let is_dropped = details.types.get(column.type_id).is_none();
+        is_dropped.then(|| self.0.lock().types.catalog(column.type_id, details.column(&column.name), &details.types))
+    }
 }
 
 impl Names {
@@ -124,6 +141,9 @@ impl Names {
 impl CaptureOptions {
     /// Notes which entries match the columns of `tables`, and which partitions have secret columns.
     pub(super) fn observe_tables(&self, tables: &[CapturedTable]) {
+        for tables in tables.chunk_by(|one, other| Arc::ptr_eq(&one.details.types, &other.details.types)) {
+            self.history.0.lock().types.observe(&tables[0].details.types);
+        }
         for table in tables {
             let is_selected = |column: &str| self.tracked_patterns().any(|pattern| pattern.matches(column));
             self.history.observe(&table.name, &table.details, is_selected);
@@ -143,6 +163,48 @@ impl CaptureOptions {
                 while partitioned.partitions.len() > STORED_MAX {
                     partitioned.partitions.pop_first();
                 }
+            }
+        }
+    }
+
+    /// Notes the name that the stream gives a type.
+    pub(crate) fn name_type(&self, id: u32, name: String) {
+        self.history.0.lock().types.name(id, name);
+    }
+
+    /// A column's schema in the keys of `topic`, if its enum labels differ there from those of `schema`.
+    pub(super) fn key_schema(&self, topic: &str, column: &str, schema: &Schema) -> Option<Schema> {
+        let mut schema = self.keys_have_schemas().then(|| schema.clone())?;
+        let labels = schema.labels_mut()?;
+        *labels =
+            self.history.0.lock().key_labels.pin(key_column(topic, column), labels).filter(|first| first != labels)?;
+        Some(schema)
+    }
+
+    fn keys_have_schemas(&self) -> bool {
+        !matches!(self.formats()[0], Format::Json { with_schema: false, .. })
+    }
+
+    /// Remembers the labels of the tables' key columns before their first record.
+    fn pin_key_labels(&self, tables: &[CapturedTable]) {
+        let mut enums = Vec::new();
+        for CapturedTable { name, details, .. } in tables.iter().filter(|_| self.keys_have_schemas()) {
+            let columns: Vec<&str> = details.columns.iter().map(|column| column.name.as_str()).collect();
+            for column in
+                self.key_columns(name, &columns, default_key(details)).iter().filter_map(|key| details.column(key))
+            {
+                if let Some(TypeKind::Enum { labels }) =
+                    chain(column.type_id, |id| details.types.get(id)).last().map(|base| &base.1.kind)
+                {
+                    enums.push((key_column(&self.topic(name), &column.name), name, labels));
+                }
+            }
+        }
+        let known = &mut self.history.0.lock().key_labels;
+        known.make_room(&enums.iter().map(|(column, ..)| *column).collect());
+        for (column, table, labels) in enums {
+            if known.pin(column, &labels.join(",")).is_none() {
+                tracing::warn!(%table, "the enum labels of the table's key do not fit into the progress record, so a new label would change the keys' bytes. Add the column to column.text.list, or use keys without schemas");
             }
         }
     }
@@ -173,6 +235,8 @@ impl CaptureOptions {
     /// Adds what an earlier process has stored.
     pub(crate) fn restore_selected_columns(&self, stored: &SelectedColumns) {
         let mut known = self.history.0.lock();
+        known.key_labels.restore(&stored.key_labels);
+        known.types.restore(&stored.types);
         let entries: BTreeSet<u32> = self.entries().map(|(_, pattern)| hash(&pattern.text)).collect();
         known.matched.extend(stored.entries.keys().filter(|entry| entries.contains(entry)));
         for pattern in self.tracked_patterns() {
@@ -202,7 +266,9 @@ impl CaptureOptions {
     /// The columns to store: those of `tables`, and all that were selected earlier. The newest tables come first.
     pub(crate) fn selected_columns(&self, tables: &[CapturedTable]) -> SelectedColumns {
         self.observe_tables(tables);
+        self.pin_key_labels(tables);
         let (known, mut stored, mut count) = (self.history.0.lock(), SelectedColumns::default(), 0);
+        (stored.key_labels, stored.types) = (known.key_labels.clone(), known.types.stored());
         let mut fits = |more: usize| {
             count += more;
             count <= STORED_MAX
@@ -235,6 +301,7 @@ impl CaptureOptions {
         let lists = [
             ("column.exclude.list", &self.columns.exclude),
             ("column.include.list", &self.columns.include),
+            ("column.text.list", &self.text_columns),
             (KEY_OPTION, &self.key_patterns),
         ];
         masks.chain(lists).flat_map(|(option, patterns)| patterns.iter().map(move |pattern| (option, pattern)))
@@ -248,6 +315,10 @@ impl CaptureOptions {
     fn tracked_patterns(&self) -> impl Iterator<Item = &Pattern> {
         self.secret_patterns().chain(&self.key_patterns)
     }
+}
+
+fn key_column(topic: &str, column: &str) -> u32 {
+    hash(&format!("{topic} {column}"))
 }
 
 fn hash(text: &str) -> u32 {

@@ -85,9 +85,14 @@ impl Layout {
                 let is_nullable = !is_flagged || relation.replica_identity == ReplicaIdentity::Full;
                 known.get_or_insert_with(|| ColumnDetails { is_nullable, ..ColumnDetails::default() });
             }
-            columns.push(Column::new(name, column, known.as_ref(), &details.types, options));
+            let former = options.history.former_types(column, &details);
+            columns.push(Column::new(name, column, known.as_ref(), former.as_ref().unwrap_or(&details.types), options));
         }
         let topic = options.topic(name);
+        for index in &key {
+            let column = &mut columns[*index];
+            column.key_schema = options.key_schema(&topic, &column.name, &column.schema).map(Box::new);
+        }
         Ok(Layout {
             templates: Templates::new(options, database, name, &topic, &columns, &key)?,
             options: Arc::clone(options),

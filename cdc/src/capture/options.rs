@@ -46,6 +46,8 @@ pub struct CaptureOptions {
     /// `message.key.columns`, as patterns for `schema.table.column` in the order of the key's fields.
     pub(super) key_patterns: Vec<Pattern>,
     pub(super) columns: Filter,
+    /// `column.text.list`.
+    pub(super) text_columns: Vec<Pattern>,
     pub(super) masks: Masks,
     pub(super) history: History,
     pub(super) flatten: FlattenOptions,
@@ -157,6 +159,7 @@ impl Default for CaptureOptions {
             tables: Filter::default(),
             key_patterns: Vec::new(),
             columns: Filter::default(),
+            text_columns: Vec::new(),
             masks: Masks::default(),
             history: History::default(),
             flatten: FlattenOptions::default(),

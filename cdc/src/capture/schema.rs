@@ -90,6 +90,14 @@ impl Schema {
         self.parameters.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
+    /// The comma-separated labels, if this is an enum or an array of one.
+    pub(crate) fn labels_mut(&mut self) -> Option<&mut String> {
+        match &mut self.kind {
+            Kind::Array(element) => element.labels_mut(),
+            _ => self.parameters.iter_mut().find(|(name, _)| name == "allowed").map(|(_, labels)| labels),
+        }
+    }
+
     /// The scale, if this is Connect's [`DECIMAL`].
     pub(crate) fn decimal_scale(&self) -> Option<i32> {
         self.parameter("scale").filter(|_| self.name.as_deref() == Some(DECIMAL))?.parse().ok()

@@ -74,6 +74,10 @@ impl TypeCatalog {
     pub(crate) fn get(&self, id: u32) -> Option<&TypeDetails> {
         self.0.get(&id)
     }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u32, &TypeDetails)> {
+        self.0.iter().map(|(id, details)| (*id, details))
+    }
 }
 
 impl FromIterator<(u32, TypeDetails)> for TypeCatalog {

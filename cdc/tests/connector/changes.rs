@@ -550,3 +550,77 @@ async fn the_backlog_of_a_dropped_column_is_masked_after_a_restart() -> Result<(
     assert_eq!(setup.values("items")[1]["after"], json!({"id": 2, "note": "***"}));
     Ok(())
 }
+
+#[tokio::test]
+async fn a_key_keeps_its_bytes_when_its_enum_gains_a_label_or_is_replaced() -> Result<()> {
+    let keyed = "create type kind as enum ('a', 'b'); create table keyed (k kind primary key, n int)";
+    let setup = Setup::new(&format!("{ITEMS}; {keyed}"), Rules::default()).await?;
+    let settings = [("table.include.list", "public.items,public.keyed"), ("key.schemas.enable", "true")];
+    let replace = "create type newer as enum ('z', 'a'); alter table keyed alter k type newer using k::text::newer; drop type kind";
+    let (running, update) = (setup.start(&settings).await, "update keyed set n = 1");
+    setup
+        .run(&["insert into keyed values ('a')", "alter type kind add value 'c'; alter table keyed add m int", update])
+        .await?;
+    setup.run(&["insert into keyed values ('b')", "delete from keyed where k = 'b'"]).await?;
+    let keys = || -> Vec<_> {
+        let events = setup.recorder.events().into_iter().filter(|event| event.topic.ends_with("keyed"));
+        events.filter(|event| parse(&event.key)["payload"]["k"] == "a").map(|event| event.key).collect()
+    };
+    until("two records", || keys().len() == 2).await;
+    running.stop().await?;
+    setup.run(&["alter type kind add value 'd'", update, replace, update]).await?;
+    let running = setup.start(&settings).await;
+    until("four records", || keys().len() >= 4).await;
+    running.stop().await?;
+    let keys = keys();
+    assert_eq!(parse(&keys[0])["schema"]["fields"][0]["parameters"]["allowed"], "a,b");
+    assert!(keys.iter().all(|key| *key == keys[0]), "{keys:?}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn changes_keep_their_form_after_their_types_were_dropped() -> Result<()> {
+    let create = |n: u8| {
+        format!(
+            "create type mood{n} as enum ('ok', 'sad'); create domain count{n} as int; create domain price{n} as numeric(8, 2)"
+        )
+    };
+    let replace = |old: u8, new: u8| {
+        format!(
+        "{}; alter table items alter moods type mood{new}[] using moods::text::mood{new}[], alter n type count{new},
+         alter price type price{new}; drop type mood{old}, count{old}, price{old}",
+        create(new)
+    )
+    };
+    let table = "create table items (id int primary key, moods mood1[], n count1, price price1, ns count1[])";
+    let setup = Setup::new(&format!("{}; {table}", create(1)), Rules::default()).await?;
+    let settings = [("decimal.handling.mode", "precise")];
+    setup.finish(setup.start(&settings).await, 8).await?;
+    // The first types are in the progress record, and the second are known only from the stream.
+    let insert = |id: u8, rest: &str| format!("insert into items values ({id}, '{{ok,sad}}', 7, 1.5{rest})");
+    let (first, second) = (insert(1, ", '{1,2}'"), insert(2, ""));
+    setup.run(&[&first, "alter table items drop ns", &replace(1, 2), &second, &replace(2, 3), &insert(3, "")]).await?;
+    setup.finish(setup.start(&settings).await, 9).await?;
+    let values = setup.values("items");
+    for id in 1..=3 {
+        let row = &values.iter().find(|value| value["after"]["id"] == id).unwrap()["after"];
+        assert_eq!(
+            [&row["moods"], &row["n"], &row["price"]],
+            [&json!(["ok", "sad"]), &json!(7), &json!("AJY=")],
+            "{id}"
+        );
+        assert_eq!(row["ns"], if id == 1 { json!([1, 2]) } else { Value::Null });
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn text_columns_publish_the_values_that_their_types_schemas_cannot_hold() -> Result<()> {
+    let setup = Setup::new("create table items (id int primary key, grid int[], n numeric)", Rules::default()).await?;
+    let running =
+        setup.start(&[("decimal.handling.mode", "precise"), ("column.text.list", "public.items.(grid|n)")]).await;
+    setup.run(&["insert into items values (1, '{{1,2},{3,4}}', 'NaN')"]).await?;
+    setup.finish(running, 9).await?;
+    assert_eq!(setup.values("items")[0]["after"], json!({"id": 1, "grid": "{{1,2},{3,4}}", "n": "NaN"}));
+    Ok(())
+}

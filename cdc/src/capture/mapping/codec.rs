@@ -66,7 +66,7 @@ pub(super) fn resolve(id: u32, modifier: i32, types: &TypeCatalog, options: &Typ
     }
 }
 
-fn resolve_base(name: &str, modifier: i32, options: &TypeOptions) -> Option<(Codec, Schema)> {
+pub(super) fn resolve_base(name: &str, modifier: i32, options: &TypeOptions) -> Option<(Codec, Schema)> {
     let text = |name| (Codec::Text, Schema::logical(Kind::String, name));
     let decimal = |(decimal, schema)| (Codec::Decimal(decimal), schema);
     let vector = |element, kind, name| {

@@ -33,9 +33,11 @@ pub(crate) struct ValueError {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 enum Problem {
-    #[error("has a value in an unexpected text format; add the column to column.exclude.list")]
+    #[error("has a value in an unexpected text format; add the column to column.text.list")]
     Malformed,
-    #[error("is NaN or infinite, which a decimal cannot hold; set decimal.handling.mode to string or double")]
+    #[error(
+        "is NaN or infinite, which a decimal cannot hold; set decimal.handling.mode to string or double, or add the column to column.text.list"
+    )]
     NotFinite,
     #[error("has a value that does not fit its schema; set decimal.handling.mode=string")]
     DecimalRange,
@@ -43,11 +45,11 @@ enum Problem {
     TimestampRange,
     #[error("is infinite or too long for 64-bit microseconds; set interval.handling.mode=string")]
     IntervalRange,
-    #[error("has more than one dimension, which Debezium's format cannot hold; add the column to column.exclude.list")]
+    #[error("has more than one dimension, which Debezium's format cannot hold; add the column to column.text.list")]
     Dimensions,
-    #[error("has a NULL element, which Debezium's enum arrays cannot hold; add the column to column.exclude.list")]
+    #[error("has a NULL element, which Debezium's enum arrays cannot hold; add the column to column.text.list")]
     NullElement,
-    #[error("has more than {0} elements; add the column to column.exclude.list")]
+    #[error("has more than {0} elements; add the column to column.text.list")]
     TooManyElements(usize),
 }
 
@@ -93,6 +95,11 @@ impl ColumnMapper {
         })
     }
 
+    /// Whether the beginning of the value depends only on the beginning of the text.
+    pub(crate) fn is_sequential(&self) -> bool {
+        matches!(self.codec, Codec::Text | Codec::Binary(_))
+    }
+
     /// The value of a column that an old row lacks: null if the field is optional, otherwise its default or a zero.
     pub(crate) fn zero(&self) -> Value<'static> {
         if self.schema.is_optional {
@@ -111,6 +118,11 @@ impl ColumnMapper {
             _ => placeholder_value(&self.schema, placeholder),
         }
     }
+}
+
+/// Whether a type of this name has a mapping or is built-in text, and so is not an enum.
+pub(super) fn is_known_name(name: &str) -> bool {
+    matches!(name, "text" | "varchar" | "bpchar") || codec::resolve_base(name, -1, &TypeOptions::default()).is_some()
 }
 
 /// The name of a type for messages.

@@ -133,6 +133,7 @@ impl<'a> ChangeHandler<'a> {
                 }
                 writer.end_transaction(end_lsn, commit_time_micros).await?;
             }
+            Message::Type { id, name, .. } => self.config.capture.name_type(id, name),
             Message::Origin { commit_lsn, name } => {
                 if let Some(transaction) = &mut self.transaction {
                     transaction.set_origin(name, commit_lsn);
