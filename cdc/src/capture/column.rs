@@ -10,7 +10,7 @@ use super::schema::{Kind, Schema};
 use super::value::Value;
 use crate::catalog::{ColumnDetails, TypeCatalog};
 use crate::postgres::TableName;
-use crate::postgres::pgoutput::{self, Cell};
+use crate::postgres::pgoutput::{self, Cell, Needed};
 
 /// The OIDs of `char(n)` and `varchar(n)`, whose type modifier is n + 4.
 const BOUNDED_TEXT_TYPES: [u32; 2] = [1042, 1043];
@@ -88,6 +88,18 @@ impl Column {
     /// Whether the field's value depends on the cell.
     pub(super) fn is_read(&self) -> bool {
         self.is_published && !matches!(self.mask, Some(Mask::Fixed(_)))
+    }
+
+    /// The part of a cell that the field's value depends on.
+    pub(super) fn needed(&self) -> Needed {
+        match self.mask {
+            _ if !self.is_read() => Needed::Nothing,
+            // A character has up to four bytes in any encoding. The even length also suits the digits of a `bytea`.
+            Some(Mask::Truncate(kept)) if self.mapper.as_ref().is_none_or(ColumnMapper::is_sequential) => {
+                Needed::Prefix(kept.saturating_add(2).saturating_mul(4))
+            }
+            _ => Needed::All,
+        }
     }
 
     /// The field's value. A null in a row that `is_key_only` stands for a value that was not sent.

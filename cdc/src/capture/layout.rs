@@ -14,7 +14,7 @@ use super::rewind::rewind;
 use super::template::Subject;
 use crate::catalog::{CapturedTable, ColumnDetails, Identity, TableDetails};
 use crate::postgres::TableName;
-use crate::postgres::pgoutput::{Cell, DescribedRelation, Relation, ReplicaIdentity};
+use crate::postgres::pgoutput::{self, Cell, DescribedRelation, Needed, Relation, ReplicaIdentity};
 
 /// A table as the stream and the catalog describe it.
 #[derive(Debug, Clone, Copy)]
@@ -49,6 +49,7 @@ pub(crate) struct Layout {
 pub(crate) struct Reselect<'a> {
     /// Each column's index in the row, and its name.
     pub(crate) columns: Vec<(usize, &'a str)>,
+    pub(crate) needed: Vec<Needed>,
     /// The columns of the replica identity, which select the row, and their values as text.
     pub(crate) key: Vec<(&'a str, &'a Bytes)>,
 }
@@ -136,7 +137,8 @@ impl Layout {
             _ => None,
         });
         let key: Vec<_> = if columns.is_empty() { return None } else { key.collect::<Option<_>>()? };
-        (!key.is_empty()).then_some(Reselect { columns, key })
+        let needed = columns.iter().map(|(index, _)| self.columns[*index].needed()).collect();
+        (!key.is_empty()).then_some(Reselect { columns, needed, key })
     }
 
     /// The columns of a new row that become the placeholder.
@@ -251,6 +253,21 @@ pub(crate) fn describe(table: &CapturedTable) -> DescribedRelation {
 }
 
 impl CaptureOptions {
+    /// The part of each of `columns` that the table's records need; empty if they need everything.
+    pub(crate) fn needed(&self, name: &TableName, details: &TableDetails, columns: &[pgoutput::Column]) -> Vec<Needed> {
+        let names: Vec<&str> = columns.iter().map(|column| column.name.as_str()).collect();
+        let key = self.key_columns(name, &names, default_key(details));
+        let needed = |column: &pgoutput::Column| {
+            if !self.hides(name, &column.name) || key.contains(&column.name) {
+                return Needed::All;
+            }
+            let former = self.history.former_types(column, details);
+            Column::new(name, column, None, former.as_ref().unwrap_or(&details.types), self).needed()
+        };
+        let needed: Vec<Needed> = columns.iter().map(needed).collect();
+        if needed.iter().all(|needed| *needed == Needed::All) { Vec::new() } else { needed }
+    }
+
     /// Checks the options against all captured tables, and remembers the columns' names, so that a later rename is noticed.
     pub(crate) fn check_tables(&self, tables: &[CapturedTable]) -> Vec<LayoutError> {
         self.observe_tables(tables);

@@ -91,6 +91,12 @@ impl Charset {
         (code == 0).then_some(text)
     }
 
+    /// The length of the beginning of a value without the character that was cut in two, if there is one.
+    pub(crate) fn whole_characters(&self, prefix: &[u8]) -> usize {
+        let mut lengths = (prefix.len().saturating_sub(3)..=prefix.len()).rev();
+        lengths.find(|length| self.decode(&prefix[..*length]).is_some()).unwrap_or(prefix.len())
+    }
+
     /// Converts a name in the stream. An invalid one, of any table in the publication, must not end the stream.
     pub(crate) fn decode_name(&self, bytes: &[u8]) -> String {
         self.decode(bytes).unwrap_or_else(|| String::from_utf8_lossy(bytes).into_owned())

@@ -624,3 +624,36 @@ async fn text_columns_publish_the_values_that_their_types_schemas_cannot_hold() 
     assert_eq!(setup.values("items")[0]["after"], json!({"id": 1, "grid": "{{1,2},{3,4}}", "n": "NaN"}));
     Ok(())
 }
+
+#[tokio::test]
+async fn only_the_published_part_of_a_value_counts_towards_the_row_limit() -> Result<()> {
+    let table = "create table items (id int primary key, excluded text, masked text, cut text, bin bytea, note text)";
+    // The second row's message is not taken apart in a snapshot, but still exceeds the limit.
+    let insert = |id: u8, count: u32| {
+        let large = format!("'a' || repeat('€', {count})");
+        format!(
+            "insert into items select {id}, t, t, t, convert_to(t, 'UTF8'), repeat('n', 3000) from (select {large}) v (t)"
+        )
+    };
+    let setup = Setup::new(&format!("{table}; {}; {}", insert(1, 700_000), insert(2, 2000)), Rules::default()).await?;
+    let settings = [
+        ("snapshot.mode", "initial"),
+        ("max.row.bytes", "8192"),
+        ("unavailable.value.mode", "reselect"),
+        ("column.exclude.list", "public.items.excluded"),
+        ("column.mask.with.2.chars", "public.items.masked"),
+        ("column.truncate.to.3.chars", "public.items.(cut|bin)"),
+    ];
+    let running = setup.start(&settings).await;
+    until("the snapshot", || running.task.is_finished() || setup.values("items").len() == 2).await;
+    setup.run(&[&insert(3, 700_000), "update items set note = note where id = 3"]).await?;
+    until("the changes", || running.task.is_finished() || setup.values("items").len() == 4).await;
+    setup.run(&["alter table items replica identity full", "update items set note = note where id = 3"]).await?;
+    setup.finish(running, 9).await?;
+    for (value, id) in setup.values("items").iter().zip([1, 2, 3, 3, 3]) {
+        let expected = json!({"id": id, "masked": "**", "cut": "a€€", "bin": "YeKC", "note": "n".repeat(3000)});
+        assert_eq!(value["after"], expected);
+    }
+    assert_eq!(setup.values("items").len(), 6);
+    Ok(())
+}

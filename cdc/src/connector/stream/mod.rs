@@ -210,6 +210,10 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
                 Some(changes) => changes.table_message(message, &mut self.reader, &mut self.writer).await,
                 None => Err(Ended::Fatal(ConnectorError::Protocol("a table's change in an outbox stream".to_owned()))),
             },
+            ReplicationEvent::Oversized(change) => match &mut self.changes {
+                Some(changes) => Box::pin(changes.oversized(change, &mut self.reader)).await,
+                None => Ok(()),
+            },
             ReplicationEvent::Snapshot(snapshot) => {
                 self.writer.set_snapshot(snapshot);
                 Ok(())

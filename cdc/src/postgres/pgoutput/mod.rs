@@ -12,7 +12,7 @@ mod message;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use budget::RowBudget;
+pub(crate) use budget::{Needed, RowBudget};
 pub(crate) use change::{Change, Decoded, DescribedRelation, OldRow, ReplicaIdentity, TableMessage};
 pub use decode::{DecodeError, decode};
 pub(crate) use decode::{POSTGRES_EPOCH_MICROS, decode_with};

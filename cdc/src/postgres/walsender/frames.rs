@@ -101,6 +101,14 @@ impl FrameReader {
         }
     }
 
+    /// The first `bytes` of the body that [`Buffered::Oversized`] reported, which must have that many.
+    pub(super) async fn peek(&mut self, bytes: usize) -> io::Result<&[u8]> {
+        while self.buffer.len() < HEADER_BYTES + bytes {
+            self.fill(HEADER_BYTES + bytes - self.buffer.len()).await?;
+        }
+        Ok(&self.buffer[HEADER_BYTES..][..bytes])
+    }
+
     /// The body that [`Buffered::Oversized`] told of, as it arrives. It must be read to its end.
     pub(super) fn body(&mut self, length: usize) -> Take<impl AsyncRead + Unpin> {
         self.buffer.advance(HEADER_BYTES);

@@ -33,7 +33,7 @@ pub(crate) use error::WalsenderError;
 use frames::{Frame, FrameReader, malformed};
 pub(crate) use rows::RowReader;
 use socket::Socket;
-pub(crate) use stream::{Decoding, ReplicationEvent, StreamControl, WalStream};
+pub(crate) use stream::{Decoding, OversizedChange, ReplicationEvent, StreamControl, WalStream};
 
 /// Text of values as the router expects it, whatever the server's or the role's settings are.
 const SESSION_OPTIONS: &str =

@@ -10,10 +10,11 @@ use postgres_protocol::message::frontend;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::frames::{Buffered, DATA_ROW, ERROR, Frame, READY, malformed};
+use super::oversized::Keeping;
 use super::{SESSION_OPTIONS, Walsender, WalsenderError, oversized};
 use crate::postgres::charset::Charset;
 use crate::postgres::control::Control;
-use crate::postgres::pgoutput::{Cell, RowBudget};
+use crate::postgres::pgoutput::{Cell, Needed, RowBudget};
 use crate::postgres::quoting::literal;
 use crate::postgres::url::PostgresUrl;
 
@@ -27,6 +28,10 @@ pub(crate) struct RowReader {
     /// The statements that precede each query.
     settings: String,
     row_bytes_max: usize,
+    /// The needs of the current query's columns.
+    needed: Vec<Needed>,
+    /// The size of the last row as it was sent.
+    sent_bytes: usize,
 }
 
 impl RowReader {
@@ -42,12 +47,22 @@ impl RowReader {
         let formats = SESSION_OPTIONS.split("-c ").skip(1).map(|setting| format!("SET LOCAL {setting};"));
         let encoding = format!("SET LOCAL client_encoding = {};", literal(&encoding));
         let settings = formats.chain([TIMEOUTS.to_owned(), encoding]).collect();
-        Ok(RowReader { connection, settings, row_bytes_max })
+        Ok(RowReader { connection, settings, row_bytes_max, needed: Vec::new(), sent_bytes: 0 })
     }
 
     /// Runs statements whose result is known to be small, and returns the rows of all of them.
     pub(crate) async fn rows(&mut self, statements: &str) -> Result<Vec<Vec<Cell>>, WalsenderError> {
+        self.needed_rows(statements, Vec::new()).await
+    }
+
+    /// As [`rows`](Self::rows), with only the `needed` part of each column.
+    pub(crate) async fn needed_rows(
+        &mut self,
+        statements: &str,
+        needed: Vec<Needed>,
+    ) -> Result<Vec<Vec<Cell>>, WalsenderError> {
         self.start(statements).await?;
+        self.keep_only(needed);
         let mut rows = Vec::new();
         while let Some(row) = self.next_row().await? {
             rows.push(row);
@@ -57,20 +72,36 @@ impl RowReader {
 
     /// Sends statements. Their rows must be read to the end with [`next_row`](Self::next_row).
     pub(crate) async fn start(&mut self, statements: &str) -> Result<(), WalsenderError> {
+        self.needed.clear();
         // The encoding is restored so that the next query of an open transaction can be sent as UTF-8 too.
         let query = format!("{}{statements};SET LOCAL client_encoding = 'UTF8'", self.settings);
         Ok(self.connection.send(|bytes| frontend::query(&query, bytes)).await?)
     }
 
+    /// Keeps only the `needed` part of each column, until the next [`start`](Self::start).
+    pub(crate) fn keep_only(&mut self, needed: Vec<Needed>) {
+        self.needed = needed;
+    }
+
+    /// The size of the last row as the server sent it.
+    pub(crate) fn sent_bytes(&self) -> usize {
+        self.sent_bytes
+    }
+
     /// The next row of any of the statements, or `None` after the last statement.
     pub(crate) async fn next_row(&mut self) -> Result<Option<Vec<Cell>>, WalsenderError> {
         let (frames, budget) = (&mut self.connection.frames, RowBudget::new(self.row_bytes_max));
+        let keeping = Keeping { budget, needed: &self.needed, charset: &self.connection.charset };
         let mut row = loop {
             match frames.buffered(self.row_bytes_max)? {
                 Buffered::Frame(Frame { tag: DATA_ROW, body }) => {
-                    break cells(body, budget).ok_or_else(|| malformed("a row"))?;
+                    self.sent_bytes = body.len();
+                    break cells(body, keeping).ok_or_else(|| malformed("a row"))?;
                 }
-                Buffered::Oversized(length) => break oversized_cells(&mut frames.body(length), budget).await?,
+                Buffered::Oversized(length) => {
+                    self.sent_bytes = length;
+                    break oversized_cells(&mut frames.body(length), keeping).await?;
+                }
                 Buffered::Frame(Frame { tag: READY, .. }) => return Ok(None),
                 Buffered::Frame(frame @ Frame { tag: ERROR, .. }) => {
                     // After a fatal error the server closes the connection instead.
@@ -89,7 +120,7 @@ impl RowReader {
 }
 
 /// DataRow: `count:i16 × { length:i32 bytes }`, −1 for NULL.
-fn cells(mut body: Bytes, mut budget: RowBudget) -> Option<Vec<Cell>> {
+fn cells(mut body: Bytes, mut keeping: Keeping<'_>) -> Option<Vec<Cell>> {
     let count = body.try_get_u16().ok()?.into();
     let mut row = Vec::with_capacity(count);
     for _ in 0..count {
@@ -97,7 +128,12 @@ fn cells(mut body: Bytes, mut budget: RowBudget) -> Option<Vec<Cell>> {
             Err(_) => Cell::Null,
             Ok(bytes) => {
                 let value = (bytes <= body.len()).then(|| body.split_to(bytes))?;
-                if budget.takes(bytes) { Cell::Text(value) } else { Cell::TooLarge { bytes } }
+                match keeping.length(row.len(), bytes) {
+                    None => Cell::TooLarge { bytes },
+                    Some(_) if keeping.needed.is_empty() => Cell::Text(value),
+                    // A slice would keep the dropped parts in memory.
+                    Some(length) => keeping.cell(value[..length].to_vec(), bytes),
+                }
             }
         });
     }
@@ -105,12 +141,12 @@ fn cells(mut body: Bytes, mut budget: RowBudget) -> Option<Vec<Cell>> {
 }
 
 /// As [`cells`], but values that exceed the budget never reach memory.
-async fn oversized_cells(body: &mut (impl AsyncRead + Unpin), mut budget: RowBudget) -> std::io::Result<Vec<Cell>> {
+async fn oversized_cells(body: &mut (impl AsyncRead + Unpin), mut keeping: Keeping<'_>) -> std::io::Result<Vec<Cell>> {
     let mut row = Vec::new();
     for _ in 0..body.read_u16().await? {
         row.push(match u32::try_from(body.read_i32().await?) {
             Err(_) => Cell::Null,
-            Ok(bytes) => oversized::value(bytes, body, &mut budget).await?,
+            Ok(bytes) => oversized::value(row.len(), bytes, body, &mut keeping).await?,
         });
     }
     Ok(row)

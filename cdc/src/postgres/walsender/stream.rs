@@ -27,7 +27,7 @@ use super::socket::Socket;
 use super::{TimelineGuard, Walsender, WalsenderError, oversized};
 use crate::postgres::charset::Charset;
 use crate::postgres::lsn::Lsn;
-use crate::postgres::pgoutput::{self, Decoded, Message, TableMessage};
+use crate::postgres::pgoutput::{self, Decoded, Message, Needed, TableMessage};
 
 /// Between two statuses that nobody asked for: well within a `wal_sender_timeout` of one second.
 const STATUS_INTERVAL: Duration = Duration::from_millis(400);
@@ -44,6 +44,8 @@ pub(crate) enum ReplicationEvent {
     Message(Message),
     /// A table's description or change, in a stream that keeps changes ([`Decoding::keeps_changes`]).
     Table(TableMessage),
+    /// The next event is a change that exceeds [`Decoding::row_bytes_max`].
+    Oversized(OversizedChange),
     /// Everything committed before `wal_end` has been sent.
     KeepAlive {
         /// How far the server has read its log for us.
@@ -54,6 +56,28 @@ pub(crate) enum ReplicationEvent {
     /// From here on the progress record carries this ([`Progress::snapshot`](crate::progress::Progress::snapshot)).
     Snapshot(Option<String>),
 }
+
+/// A change that is read only once this is dropped, so that the parts which its records do not need never reach memory.
+#[derive(Debug, Clone)]
+pub(crate) struct OversizedChange {
+    pub(crate) relation_id: u32,
+    needed: mpsc::Sender<Vec<Needed>>,
+}
+
+impl OversizedChange {
+    /// Has the change read with these needs of its columns. Without this call, all are needed whole.
+    pub(crate) fn read(self, needed: Vec<Needed>) {
+        let _ = self.needed.try_send(needed);
+    }
+}
+
+impl PartialEq for OversizedChange {
+    fn eq(&self, other: &OversizedChange) -> bool {
+        self.needed.same_channel(&other.needed)
+    }
+}
+
+impl Eq for OversizedChange {}
 
 /// The parts of the messages that a stream keeps.
 #[derive(Debug, Clone, Copy)]
@@ -116,7 +140,8 @@ impl WalStream {
         let (sender, batches) = mpsc::channel(1);
         let status = Arc::new(Status::default());
         let mut tasks = JoinSet::new();
-        let reading = Reader { frames, decoding, charset, guard, status: Arc::clone(&status) }.run(sender);
+        let reading =
+            Reader { frames, decoding, charset, guard, status: Arc::clone(&status), needed: None }.run(sender);
         tasks.spawn(status.disconnect.clone().run_until_cancelled_owned(reading));
         let reporting = report(writer, Arc::clone(&status));
         // Of a connection that takes nothing the reader hears too, and perhaps why.
@@ -156,6 +181,7 @@ impl WalStream {
     pub(crate) async fn close(mut self) {
         self.status.is_last.store(true, Ordering::SeqCst);
         self.status.due.notify_one();
+        self.batch = Vec::new().into_iter();
         // Closed with bytes unread, the socket would be reset, and the status lost with it.
         let _ = timeout(CLOSE_TIMEOUT, async { while self.batches.recv().await.is_some() {} }).await;
     }
@@ -167,6 +193,8 @@ struct Reader {
     charset: Arc<Charset>,
     guard: Option<Box<TimelineGuard>>,
     status: Arc<Status>,
+    /// The reply to the [`OversizedChange`] that was sent for the next message.
+    needed: Option<mpsc::Receiver<Vec<Needed>>>,
 }
 
 impl Reader {
@@ -199,14 +227,31 @@ impl Reader {
                 _ if !batch.is_empty() => return Ok(()),
                 Buffered::Lacking(bytes) => self.frames.fill(bytes).await?,
                 Buffered::Oversized(length) => {
+                    let needed = match self.needed.take() {
+                        Some(mut reply) => reply.recv().await.unwrap_or_default(),
+                        None if self.announce(batch).await? => return Ok(()),
+                        None => Vec::new(),
+                    };
                     let (mut body, mut header) = (self.frames.body(length), [0; DATA_HEADER_BYTES]);
                     body.read_exact(&mut header).await?;
-                    let message = oversized::read(&mut body, self.decoding, &self.charset).await?;
+                    let message = oversized::read(&mut body, self.decoding, &needed, &self.charset).await?;
                     drop(body);
                     batch.push((position(&header), self.converted(message)));
                 }
             }
         }
+    }
+
+    /// Adds an [`OversizedChange`] if the oversized message is a table connector's change, and returns whether it is.
+    async fn announce(&mut self, batch: &mut Vec<Placed>) -> io::Result<bool> {
+        let front = self.frames.peek(DATA_HEADER_BYTES + 5).await?;
+        let is_change = self.decoding.keeps_changes && matches!(front[DATA_HEADER_BYTES], b'I' | b'U' | b'D');
+        if is_change {
+            let ((needed, reply), relation_id) = (mpsc::channel(1), (&front[DATA_HEADER_BYTES + 1..]).get_u32());
+            batch.push((position(front), ReplicationEvent::Oversized(OversizedChange { relation_id, needed })));
+            self.needed = Some(reply);
+        }
+        Ok(is_change)
     }
 
     fn converted(&self, decoded: Decoded) -> ReplicationEvent {

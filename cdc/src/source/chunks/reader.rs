@@ -7,6 +7,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::query::{self, KeyColumn};
+use crate::capture::CaptureOptions;
 use crate::capture::snapshot::{
     CHUNK_BYTES_MAX, Failure, Read, Rows, Visibility, Wait, column_indexes, row_bytes, scan_index, stored_key,
 };
@@ -22,6 +23,8 @@ pub(super) const WATERMARK_PREFIX: &str = "pillion.watermark";
 const FIRST_ROWS: usize = 256;
 const ROWS_MAX: usize = 8192;
 const TARGET_BYTES: usize = CHUNK_BYTES_MAX * 2 / 3;
+/// The server may send this many times a chunk's bytes in values that are truncated. That keeps its transaction short.
+const SENT_RATIO_MAX: usize = 32;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Applies if the server stops responding; its own timeouts and the wait for writers are shorter.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
@@ -33,6 +36,7 @@ pub(super) type Outcome = (u64, Result<Rows, Failure>);
 pub(crate) struct Reader {
     url: PostgresUrl,
     name: String,
+    options: CaptureOptions,
     row_bytes_max: usize,
     rows_max: usize,
     /// `None` after a failure, which may leave a transaction open.
@@ -62,6 +66,7 @@ impl Reader {
         Reader {
             url: url.clone(),
             name: format!("{} snapshot", config.slot),
+            options: config.capture.clone(),
             row_bytes_max: config.row_bytes_max,
             rows_max: rows_max.unwrap_or(ROWS_MAX),
             connection: None,
@@ -124,6 +129,7 @@ impl Reader {
 
         let limit = if self.sizing.0 == oid { self.sizing.1 } else { FIRST_ROWS }.min(self.rows_max);
         connection.start(&format!("{}; commit", query::select(read, &key, "asc", limit))).await?;
+        connection.keep_only(self.options.needed(&read.table.name, &read.table.details, &read.table.columns));
         let (mut rows, mut bytes) = (Vec::with_capacity(limit), 0);
         // If the rows are larger than expected, the rest of them is abandoned with the connection.
         while bytes < CHUNK_BYTES_MAX || rows.len() == limit {
@@ -131,7 +137,7 @@ impl Reader {
                 self.connection = Some(connection);
                 break;
             };
-            bytes += row_bytes(&row);
+            bytes += row_bytes(&row).max(connection.sent_bytes() / SENT_RATIO_MAX);
             rows.push(row);
         }
         if let Some(row_bytes) = bytes.checked_div(rows.len()) {

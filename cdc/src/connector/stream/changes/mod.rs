@@ -22,7 +22,8 @@ use crate::config::ConnectorConfig;
 use crate::connector::error::{ConnectorError, Ended};
 use crate::connector::row::{ChangeId, RowPosition};
 use crate::postgres::Lsn;
-use crate::postgres::pgoutput::{Change, Message, TableMessage};
+use crate::postgres::pgoutput::{Change, Message, Needed, TableMessage};
+use crate::postgres::walsender::OversizedChange;
 use crate::publish::Publisher;
 use crate::source::ReplicationSession;
 use crate::source::chunks::Snapshots;
@@ -32,6 +33,8 @@ use relations::{Relations, Resolved};
 
 /// Rows of a chunk after which other tasks get to run, such as the one that reads the next chunk.
 const ROWS_PER_YIELD: usize = 512;
+/// The most columns of a PostgreSQL table.
+const COLUMNS_MAX: usize = 1600;
 
 /// The state of a table connector during one session.
 ///
@@ -174,6 +177,25 @@ impl<'a> ChangeHandler<'a> {
                 Ok(())
             }
         }
+    }
+
+    /// Decides which parts of a change over `max.row.bytes` are read.
+    pub(super) async fn oversized(
+        &mut self,
+        change: OversizedChange,
+        reader: &mut Reader<impl ReplicationSession>,
+    ) -> Result<(), Ended> {
+        let resolved = match self.transaction {
+            Some(_) => self.relations.resolve(change.relation_id, reader).await?,
+            None => None,
+        };
+        change.read(match resolved {
+            Some(Resolved::Captured(target)) => {
+                self.config.capture.needed(&target.name, &target.details, &target.described.relation.columns)
+            }
+            _ => vec![Needed::Nothing; COLUMNS_MAX],
+        });
+        Ok(())
     }
 
     async fn change<P: Publisher>(

@@ -6,7 +6,7 @@ use tokio::time::timeout;
 
 use crate::capture::Reselect;
 use crate::config::ConnectorConfig;
-use crate::postgres::pgoutput::Cell;
+use crate::postgres::pgoutput::{Cell, Needed};
 use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::walsender::{RowReader, WalsenderError};
 use crate::postgres::{PostgresUrl, TableName};
@@ -59,7 +59,7 @@ impl<'a> Reselector<'a> {
         let late = |_| {
             ReplicationError::Lost(format!("reselecting from {table} took more than {} s", TIMEOUT.as_secs()).into())
         };
-        match timeout(TIMEOUT, self.rows(&query, transaction_id)).await.map_err(late)? {
+        match timeout(TIMEOUT, self.rows(&query, &wanted.needed, transaction_id)).await.map_err(late)? {
             Ok(rows) => {
                 self.is_failing = false;
                 let row = <[_; 1]>::try_from(rows).map(|[row]| row).unwrap_or_default();
@@ -81,7 +81,12 @@ impl<'a> Reselector<'a> {
         }
     }
 
-    async fn rows(&mut self, query: &str, transaction_id: u32) -> Result<Vec<Vec<Cell>>, WalsenderError> {
+    async fn rows(
+        &mut self,
+        query: &str,
+        needed: &[Needed],
+        transaction_id: u32,
+    ) -> Result<Vec<Vec<Cell>>, WalsenderError> {
         let reader = match &mut self.reader {
             Some(reader) => reader,
             none => none.insert(RowReader::connect(&self.url, &self.config.slot, self.config.row_bytes_max).await?),
@@ -96,6 +101,6 @@ impl<'a> Reselector<'a> {
             }
             self.visible = Some(transaction_id);
         }
-        reader.rows(query).await
+        reader.needed_rows(query, needed.to_vec()).await
     }
 }
