@@ -180,6 +180,11 @@ capture-kills: ## Kill a table connector amid random writes, DDL and snapshots, 
 	$(CARGO) build --package pillion --package pillion-tests --bins
 	KILLS="$(or $(KILLS),1000)" SEED="$(SEED)" $(CARGO) test --package pillion-tests --test crashes -- --nocapture seeded_tables
 
+capture-migrations: test-needs ## Check that a copy of captured tables survives seeded migrations, restarts and kills; SEEDS=0..150, JOBS=24, VERSIONS="15 18", STEPS=write,kill, PILLION=program
+	$(CARGO) build --package pillion --package pillion-tests --bins
+	SEEDS="$(or $(SEEDS),0..150)" JOBS="$(or $(JOBS),24)" VERSIONS="$(VERSIONS)" STEPS="$(STEPS)" PILLION="$(abspath $(PILLION))" \
+		$(CARGO) test --package pillion-tests --test end_to_end -- --nocapture migrations::
+
 broker-away: ## Test a one-hour broker outage while rows are written; MINUTES=n
 	$(CARGO) build --package pillion --package pillion-tests --bins
 	AWAY_MINUTES="$(MINUTES)" $(CARGO) test --package pillion-tests --test crashes -- --ignored --nocapture broker_that_is_away_for_an_hour

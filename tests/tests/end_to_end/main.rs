@@ -28,6 +28,7 @@ mod libpq;
 mod log_verify;
 mod looking_after;
 mod managed_kafka;
+mod migrations;
 mod minimal_saga;
 mod outbox_examples;
 mod paused;

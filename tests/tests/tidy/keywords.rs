@@ -20,6 +20,7 @@ const SLEEPING_TESTS: &[(&str, &str)] = &[
     ("tests/examples/saga_load.rs", "a measurement: spans that have not come after an exporter's delay count as lost"),
     ("tests/src/proxy/restrictions.rs", "it simulates a slow link"),
     ("tests/tests/setups/steps.rs", "a random delay moves the point at which the connector is killed"),
+    ("tests/tests/end_to_end/migrations/run.rs", "a pause decides which states of a migration the connector sees"),
     ("tests/tests/crashes/production.rs", "Postgres' time-out is to pass, and a broker is to be away for a while"),
     ("tests/tests/crashes/sources.rs", "a transaction is to take longer than the connector leaves one whole"),
 ];
