@@ -72,7 +72,8 @@ pub(super) struct Permissions {
 #[group(requires = "connector")]
 struct ConnectorNames {
     /// The topic.prefix of a connector with capture=tables. It covers the topics of the tables, of transactions, of
-    /// heartbeats and of dead letters, in place of the outbox's
+    /// heartbeats and of dead letters, in place of the outbox's. Resynchronization also gets Read on PREFIX.* and on each
+    /// --event-topic
     #[arg(long, value_name = "PREFIX", value_parser = topic_prefix, help_heading = CONNECTOR_HEADING)]
     topic_prefix: Option<String>,
     /// Topics that events are routed to; can be repeated [default without --topic-prefix: outbox.event.*]
@@ -172,7 +173,8 @@ impl Permissions {
 
 impl ConnectorNames {
     /// The connector creates its topics and reads their settings, to refuse a row that a topic would reject and to warn
-    /// about a progress topic that could lose its record. It reads only the progress topic, and joins no group.
+    /// about a progress topic that could lose its record. It reads the progress topic, and a table's topic to resynchronize
+    /// it. It joins no group.
     fn entries(&self) -> Result<Vec<Entry<'static>>> {
         let prefix = |kind, name: String| AclResource::new(kind, name, AclPatternType::Prefixed);
         let (progress, system) = (&self.progress_topic_prefix, self.system_id.as_deref().unwrap_or_default());
@@ -191,6 +193,10 @@ impl ConnectorNames {
         let written =
             self.event_topics.iter().chain(&self.dead_letter_topic).cloned().chain(defaults.into_iter().flatten());
         let mut entries: Vec<Entry<'_>> = written.map(|topic| (topic, &[Write, Create, DescribeConfigs][..])).collect();
+        if let Some(name) = &self.topic_prefix {
+            let tables = self.event_topics.iter().cloned().chain([prefix(Topic, format!("{name}."))]);
+            entries.extend(tables.map(|topic| (topic, &[Read][..])));
+        }
         entries.push((prefix(Topic, format!("{progress}{system}")), &[Read, Write, Create, DescribeConfigs]));
         entries.push((prefix(TransactionalId, format!("{TRANSACTIONAL_ID_PREFIX}{system}")), &[Write]));
         if self.system_id.is_some() {

@@ -72,6 +72,18 @@ fn a_topic_prefix_replaces_the_outboxs_topics_with_a_table_connectors() {
 }
 
 #[test]
+fn only_a_table_connector_may_read_the_topics_that_it_writes() {
+    let read = |flags: &str| -> Vec<String> {
+        granted(flags).into_iter().filter(|acl| acl.starts_with("READ") && !acl.contains("progress")).collect()
+    };
+    assert_eq!(read("--connector --event-topic e"), [""; 0]);
+    assert_eq!(
+        read("--connector --topic-prefix shop --event-topic routed --dead-letter-topic d"),
+        ["READ on topic routed", "READ on topic prefix shop."]
+    );
+}
+
+#[test]
 fn flags_that_would_have_no_effect_are_refused() {
     for flags in [
         "--topic t",
