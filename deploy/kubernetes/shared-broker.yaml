@@ -282,7 +282,7 @@ spec:
             - { name: ca, mountPath: /etc/pillion-tls, readOnly: true }
       volumes:
         - name: scratch
-          emptyDir: { medium: Memory, sizeLimit: 1Mi }
+          emptyDir: {} # on disk, because resynchronizing a table sorts its keys here
         # Only the CA's certificate, not the broker's key.
         - name: ca
           secret: { secretName: pillion-broker-tls, items: [{ key: ca.crt, path: ca.crt }] }
@@ -383,7 +383,7 @@ spec:
             - { name: ca, mountPath: /etc/pillion-tls, readOnly: true }
       volumes:
         - name: scratch
-          emptyDir: { medium: Memory, sizeLimit: 1Mi }
+          emptyDir: {} # on disk, because resynchronizing a table sorts its keys here
         # Only the CA's certificate, not the broker's key.
         - name: ca
           secret: { secretName: pillion-broker-tls, items: [{ key: ca.crt, path: ca.crt }] }

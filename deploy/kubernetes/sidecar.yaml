@@ -115,7 +115,7 @@ spec:
             capabilities: { drop: [ALL] }
       volumes:
         - name: scratch
-          emptyDir: { medium: Memory, sizeLimit: 1Mi }
+          emptyDir: {} # on disk, because resynchronizing a table sorts its keys here
   volumeClaimTemplates:
     - metadata:
         name: pillion

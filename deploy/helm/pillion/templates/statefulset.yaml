@@ -136,7 +136,7 @@ spec:
         - name: configuration
           configMap: { name: {{ $name }} }
         - name: scratch
-          emptyDir: { medium: Memory, sizeLimit: 1Mi }
+          emptyDir: {} # on disk, because resynchronizing a table sorts its keys here
         {{- with .Values.tlsSecret }}
         - name: tls
           secret: { secretName: {{ quote . }}, defaultMode: 0440 }
