@@ -88,11 +88,20 @@ function capturedTables(connector) {
     changes("Inserts", "create"), changes("Updates", "update"), changes("Deletes", "delete"), changes("Truncates", "truncate", "optional"),
     { title: "Snapshot", text: (one) => snapshotText(one.snapshot) },
   ], { key: (one) => one.table, label: "Captured tables", empty: "Tables are listed once the connector streams, if you may describe their topics." });
-  const more = h("p", { class: "more" });
-  const element = h("section", { class: "captured", hidden: true }, h("h2", {}, "Captured tables"), table.element, more);
+  const staleTable = new Table([
+    { title: "Table", text: (one) => one.table },
+    { title: "State", class: "nowrap", text: (one) => one.stale.state.replace("_", " ") },
+    { title: "Reason", text: (one) => one.stale.reason },
+  ], { key: (one) => one.table, label: "Stale tables", empty: "" });
+  const [warning, more] = [h("p", { class: "notice" }), h("p", { class: "more" })];
+  const staleTables = h("div", {}, warning, staleTable.element);
+  const element = h("section", { class: "captured", hidden: true }, staleTables, h("h2", {}, "Captured tables"), table.element, more);
   async function update() {
-    const { total, tables } = await fetchJson("api/captured-tables", { connector, limit: TABLES_SHOWN });
+    const { total, stale, tables } = await fetchJson("api/captured-tables", { connector, limit: TABLES_SHOWN });
     element.hidden = false;
+    staleTables.hidden = stale === 0;
+    setText(warning, `The records of ${several(stale, "table")} may differ from the database.`);
+    staleTable.update(tables.filter((one) => one.stale));
     table.update(tables);
     more.hidden = total <= tables.length;
     setText(more, `Showing ${count(tables.length)} of ${several(total, "table")}.`);

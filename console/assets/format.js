@@ -80,8 +80,9 @@ const states = {
 };
 
 // A connector's state in words, and what kind of news that is.
-export function stateOf({ state, isPolling, paused, suspendedSinceMs }) {
+export function stateOf({ state, isPolling, paused, suspendedSinceMs, staleTables }) {
   if (suspendedSinceMs != null) return [state === "stopped" ? "paused" : "pausing", "warn"];
   if (paused) return ["failed, retrying", "bad"];
+  if (state === "streaming" && staleTables > 0) return [several(staleTables, "stale table"), "warn"];
   return isPolling && state === "streaming" ? ["polling", "good"] : states[state] ?? [state, ""];
 }

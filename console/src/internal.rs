@@ -21,6 +21,18 @@ pub struct CapturedTable {
     pub changes: BTreeMap<String, u64>,
     /// Its latest snapshot.
     pub snapshot: TableSnapshot,
+    /// `None` while its records can be trusted to equal its rows.
+    #[serde(default)]
+    pub stale: Option<Staleness>,
+}
+
+/// The reason why a table's records may differ from its rows.
+#[derive(Debug, Clone, Deserialize, Serialize)]
+pub struct Staleness {
+    /// The name of a [`pillion_cdc::StaleState`].
+    pub state: String,
+    /// The cause, and the fix if an operator has to act.
+    pub reason: String,
 }
 
 /// The progress of a table's snapshot.

@@ -163,6 +163,20 @@ groups:
         annotations:
           summary: "A table snapshot of connector {{ $labels.connector }} makes no progress"
           description: "Changes are published, but existing rows are not. Check for a long transaction or a lock on the table that `pillion status` names."
+      - alert: PillionTablesStale
+        expr: pillion_connector_stale_tables{state=~"reported|left_out"} > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Connector {{ $labels.connector }} has {{ $value }} stale tables ({{ $labels.state }})"
+          description: "Their records may differ from the database until an operator acts. `pillion status` shows each table with the cause and the fix."
+      - alert: PillionResyncSlow
+        expr: pillion_connector_stale_tables{state="resynchronizing"} > 0
+        for: 6h
+        labels: { severity: warning }
+        annotations:
+          summary: "Connector {{ $labels.connector }} has been resynchronizing tables for six hours"
+          description: "Their records may differ from the database until it ends. `pillion status` shows the progress."
       - alert: PillionConnectorReconnects
         expr: increase(pillion_connector_sessions_total[15m]) > 5 unless max_over_time(pillion_connector_paused[15m]) == 1
         labels: { severity: warning }

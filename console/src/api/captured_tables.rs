@@ -1,16 +1,17 @@
-//! The tables that connectors capture, with their topics, change counts and snapshots.
+//! The tables that connectors capture, with their topics, change counts, snapshots and staleness.
 
 use axum::Extension;
 use axum::extract::{Query, State};
 use axum::response::Response;
-use pillion_cdc::{TableOperation, TableStatus};
+use pillion_cdc::{StaleState, TableOperation, TableStatus};
+use pillion_trace_context::redact;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::error::ApiError;
 use super::rows::{Rows, respond};
 use super::{Api, Page, connectors};
-use crate::internal::{CapturedTable, TableSnapshot};
+use crate::internal::{CapturedTable, Staleness, TableSnapshot};
 use crate::memory::Reservation;
 
 /// The connector whose tables are listed; all connectors by default.
@@ -19,7 +20,29 @@ pub(super) struct Selection {
     connector: Option<String>,
 }
 
-/// Handles `/api/captured-tables`. Tables with a running snapshot come first, so that they are on the first page.
+/// The groups of the list, so that the tables that matter are on the first page.
+#[derive(Clone, Copy, PartialEq)]
+enum Group {
+    NeedsOperator,
+    Snapshotting,
+    Resynchronizing,
+    Current,
+}
+
+impl Group {
+    const IN_ORDER: [Self; 4] = [Self::NeedsOperator, Self::Snapshotting, Self::Resynchronizing, Self::Current];
+
+    fn of(table: &TableStatus) -> Self {
+        match &table.stale {
+            Some(stale) if stale.state != StaleState::Resynchronizing => Self::NeedsOperator,
+            _ if table.snapshot.is_running() => Self::Snapshotting,
+            Some(_) => Self::Resynchronizing,
+            None => Self::Current,
+        }
+    }
+}
+
+/// Handles `/api/captured-tables`.
 pub(super) async fn list(
     State(api): State<Api>,
     Extension(memory): Extension<Reservation>,
@@ -32,19 +55,20 @@ pub(super) async fn list(
     };
     let mut rows = Rows::new(memory.bytes() / 3);
     let listed = memory.run_blocking(move || {
-        let (is_wanted, mut total) = (page.filter(), 0);
-        for is_running in [true, false] {
+        let (is_wanted, mut total, mut stale) = (page.filter(), 0, 0);
+        for group in Group::IN_ORDER {
             for connector in &connectors {
-                let tables = connector.status.tables().filter(|table| table.snapshot.is_running() == is_running);
+                let tables = connector.status.tables().filter(|table| Group::of(table) == group);
                 for table in tables.filter(|one| is_wanted(&one.table.to_string()) && api.watched.may_see_table(one)) {
                     if total >= page.skip && rows.len() < page.limit() {
                         let _ = rows.push(&row(&connector.name, &table));
                     }
                     total += 1;
+                    stale += usize::from(table.stale.is_some());
                 }
             }
         }
-        respond(json!({ "total": total }), [("tables", rows)])
+        respond(json!({ "total": total, "stale": stale }), [("tables", rows)])
     });
     Ok(listed.await?)
 }
@@ -61,5 +85,9 @@ fn row(connector: &str, table: &TableStatus) -> Value {
             rows_read: table.snapshot.rows_read,
             rows_estimated: table.snapshot.rows_estimated,
         },
+        stale: table
+            .stale
+            .as_ref()
+            .map(|stale| Staleness { state: stale.state.name().to_owned(), reason: redact::text(&stale.reason) }),
     })
 }

@@ -93,6 +93,7 @@ pub(super) fn summary(connector: &WatchedConnector) -> Value {
         "commits": seen.commits,
         "skipped": seen.rows_skipped,
         "deadLetters": seen.dead_letters,
+        "staleTables": connector.status.tables().filter(|table| table.stale.is_some()).count(),
         "sessions": seen.sessions,
         "lastCommitMs": seen.last_commit_time_ms,
         "lastEventId": seen.last_event_id.as_deref().map(String::from_utf8_lossy),

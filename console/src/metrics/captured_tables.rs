@@ -1,6 +1,6 @@
 //! The tables that connectors capture. Totals by connector cover all of them; only the first have series of their own.
 
-use pillion_cdc::{TableOperation, TableStatus};
+use pillion_cdc::{StaleState, TableOperation, TableStatus};
 
 use super::SERIES_BYTES;
 use crate::exposition::{Exposition, Kind};
@@ -10,6 +10,7 @@ use crate::watched::{Watched, WatchedConnector};
 const TABLES_MAX: usize = 500;
 /// The number of series of a table.
 const TABLE_SERIES: usize = TableOperation::ALL.len() + 2;
+const STALE_STATES: [StaleState; 3] = [StaleState::Resynchronizing, StaleState::Reported, StaleState::LeftOut];
 
 /// The sums over one connector's tables.
 #[derive(Default)]
@@ -18,6 +19,8 @@ struct Totals {
     without_series: u64,
     unfinished_snapshots: u64,
     snapshot_rows: u64,
+    /// In the order of [`STALE_STATES`].
+    stale: [u64; STALE_STATES.len()],
 }
 
 /// Writes the metrics, with series for the tables that fit into `bytes`, and returns the bytes that those take.
@@ -33,6 +36,9 @@ pub(super) fn write(exposition: &mut Exposition, watched: &Watched, bytes: usize
             sums.tables += 1;
             sums.unfinished_snapshots += u64::from(table.snapshot.is_unfinished());
             sums.snapshot_rows += table.snapshot.rows_read;
+            for (state, count) in STALE_STATES.iter().zip(&mut sums.stale) {
+                *count += u64::from(table.stale.as_ref().is_some_and(|stale| stale.state == *state));
+            }
             let label = table.table.to_string();
             // Escaping may double a table's name.
             let after = used + TABLE_SERIES * (2 * SERIES_BYTES + name.len() + 2 * label.len());
@@ -67,6 +73,13 @@ fn write_totals(exposition: &mut Exposition, totals: &[(&str, Totals)]) {
     each("pillion_connector_snapshot_rows", "Rows read by the latest snapshot of each table, summed.", |sums| {
         sums.snapshot_rows
     });
+    let help = "Tables whose records may differ from their rows, by state.";
+    let mut stale = exposition.family(Kind::Gauge, "pillion_connector_stale_tables", help);
+    for (connector, sums) in totals {
+        for (state, count) in STALE_STATES.iter().zip(sums.stale) {
+            stale.series(&[("connector", connector), ("state", state.name())], count);
+        }
+    }
 }
 
 fn write_tables(exposition: &mut Exposition, tables: &[(&str, String, TableStatus)]) {

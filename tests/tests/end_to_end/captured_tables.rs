@@ -53,6 +53,7 @@ async fn a_table_connector_runs_beside_an_outbox_and_reports_its_tables() -> Res
         r#"pillion_table_changes_total{connector="cdc",table="public.customers",operation="update"} 2"#,
         r#"pillion_connector_tables{connector="cdc"} 2"#,
         r#"pillion_connector_unfinished_snapshots{connector="cdc"} 0"#,
+        r#"pillion_connector_stale_tables{connector="cdc",state="reported"} 0"#,
     ] {
         assert!(metrics.lines().any(|line| line == series), "{series} in {metrics}");
     }

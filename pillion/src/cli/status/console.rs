@@ -35,6 +35,9 @@ pub(super) struct Overview {
 #[derive(Debug, Clone, Default, Deserialize)]
 pub(super) struct CapturedTables {
     pub(super) total: usize,
+    /// How many of the total are stale.
+    #[serde(default)]
+    pub(super) stale: usize,
     pub(super) tables: Vec<CapturedTable>,
 }
 

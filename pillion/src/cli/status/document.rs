@@ -48,6 +48,7 @@ pub(super) fn document(look: &Look, rates: &Rates) -> Value {
         "groupsLeftOut": look.groups_left_out,
         "connectors": look.connectors.iter().map(|one| connector(one, look, rates)).collect::<Vec<_>>(),
         "capturedTables": captured.map(|captured| &captured.tables),
+        "staleTables": captured.map(|captured| captured.stale),
         "capturedTablesLeftOut": captured.map(|captured| captured.total.saturating_sub(captured.tables.len())),
     })
 }

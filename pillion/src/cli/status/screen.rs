@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use pillion_console::internal::TableSnapshot;
 
-use super::console::Overview;
+use super::console::{CapturedTables, Overview};
 use super::look::{Connector, Look, Topic};
 use super::rates::Rates;
 use crate::cli::duration;
@@ -207,7 +207,21 @@ fn write_captured_tables(out: &mut impl Write, look: &Look, limit: usize) -> io:
         table.push([name, connector, topic, inserts, updates, deletes, truncates, snapshot_text(&one.snapshot)]);
     }
     table.write(out)?;
-    write_rest(out, captured.tables.len(), limit, captured.total.saturating_sub(captured.tables.len()))
+    write_rest(out, captured.tables.len(), limit, captured.total.saturating_sub(captured.tables.len()))?;
+    write_stale_tables(out, captured, limit)
+}
+
+fn write_stale_tables(out: &mut impl Write, captured: &CapturedTables, limit: usize) -> io::Result<()> {
+    if captured.stale == 0 {
+        return Ok(());
+    }
+    writeln!(out, "\n{}, whose records may differ from the database", counted(captured.stale, "stale table"))?;
+    let listed: Vec<_> = captured.tables.iter().filter_map(|one| Some((one, one.stale.as_ref()?))).collect();
+    for (one, stale) in listed.iter().take(limit) {
+        let line = format!("{} ({}, {}): {}", one.table, one.connector, stale.state.replace('_', " "), stale.reason);
+        writeln!(out, "{}", escaped(&line))?;
+    }
+    write_rest(out, listed.len(), limit, captured.stale.saturating_sub(listed.len()))
 }
 
 fn snapshot_text(TableSnapshot { state, rows_read, rows_estimated }: &TableSnapshot) -> String {
@@ -252,4 +266,33 @@ fn write_errors(out: &mut impl Write, look: &Look) -> io::Result<()> {
     let text =
         |error: &String| without_library_terms(error).split("\n  - ").map(escaped).collect::<Vec<_>>().join("\n  - ");
     errors.iter().try_for_each(|error| writeln!(out, "{}", text(error)))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn shown(page: Value, limit: usize) -> String {
+        let mut out = Vec::new();
+        write_stale_tables(&mut out, &serde_json::from_value(page).unwrap(), limit).unwrap();
+        String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn stale_tables_are_listed_with_their_escaped_reasons() {
+        let current = json!({
+            "connector": "cdc", "table": "public.t", "topic": "t", "changes": {},
+            "snapshot": { "state": "completed", "rowsRead": 0 },
+        });
+        assert_eq!(shown(json!({ "total": 1, "tables": [current] }), 15), "", "as an earlier release responds");
+        let mut stale = current.clone();
+        stale["stale"] = json!({ "state": "left_out", "reason": "no key\u{1b}[2J" });
+        let text = shown(json!({ "total": 3, "stale": 2, "tables": [stale, stale, current] }), 1);
+        let lines: Vec<&str> = text.lines().collect();
+        assert_eq!(lines[1], "2 stale tables, whose records may differ from the database");
+        assert!(lines[2].starts_with("public.t (cdc, left out): no key") && !text.contains('\u{1b}'), "{text}");
+        assert!(lines[3].contains("1 more"), "{text}");
+    }
 }
