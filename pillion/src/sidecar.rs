@@ -75,13 +75,28 @@ struct Connectors {
     _source_checks: Option<AbortOnDropHandle<()>>,
 }
 
+/// Divides the memory budget among the table connectors.
+fn share_memory_budget(configuration: &mut Configuration) {
+    let budget =
+        configuration.broker.as_ref().map_or_else(pillion_broker::MemoryBudget::detect, BrokerConfig::memory_budget);
+    let Some(bytes) = budget.bytes().and_then(|bytes| usize::try_from(bytes).ok()) else { return };
+    let named = configuration.named_connectors.iter_mut().map(|named| &mut named.config);
+    let connectors: Vec<_> =
+        configuration.connector.iter_mut().chain(named).filter(|it| it.capture.is_enabled()).collect();
+    if let Some(share) = bytes.checked_div(connectors.len()) {
+        crate::allocator::fit_to(budget);
+        connectors.into_iter().for_each(|config| config.set_memory_budget(share));
+    }
+}
+
 impl Sidecar {
     /// Starts what the configuration has.
     ///
     /// # Errors
     /// When the broker or the console cannot start: data directory, addresses.
-    pub(crate) async fn start(configuration: Configuration) -> Result<Self> {
+    pub(crate) async fn start(mut configuration: Configuration) -> Result<Self> {
         telemetry::queue_logs();
+        share_memory_budget(&mut configuration);
         for warning in &configuration.warnings {
             tracing::warn!("{warning}");
         }

@@ -90,6 +90,11 @@ impl Column {
         self.is_published && !matches!(self.mask, Some(Mask::Fixed(_)))
     }
 
+    /// See [`ColumnMapper::is_nested_json`].
+    pub(super) fn is_nested_json(&self) -> bool {
+        self.is_read() && self.mapper.as_ref().is_some_and(ColumnMapper::is_nested_json)
+    }
+
     /// The part of a cell that the field's value depends on.
     pub(super) fn needed(&self) -> Needed {
         match self.mask {

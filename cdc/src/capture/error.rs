@@ -50,6 +50,10 @@ pub(crate) enum ChangeError {
         "a value of {bytes} bytes in column {column:?} makes the change larger than max.row.bytes; raise max.row.bytes and the topic's max.message.bytes"
     )]
     TooLarge { column: String, bytes: usize },
+    #[error(
+        "with column {column:?}, the encoded record is larger than {limit} bytes; raise max.row.bytes and the topic's max.message.bytes, or truncate or exclude the column"
+    )]
+    RecordTooLarge { column: String, limit: usize },
     #[error("column {0:?} is not valid text in the database's encoding; correct the row, or exclude the column")]
     NotText(String),
     #[error("the change has no value for the required column {0:?}; set REPLICA IDENTITY FULL on the table")]

@@ -237,6 +237,18 @@ fn write_escaped<const LIMIT: u8>(mut text: &str, out: &mut Vec<u8>) {
     out.push(b'"');
 }
 
+/// The length of UTF-8 `text` as [`write_escaped`] writes it, without the quotes.
+pub(super) fn escaped_len<const LIMIT: u8>(text: &[u8]) -> usize {
+    let length = |byte: &u8| match *byte {
+        b'"' | b'\\' | b'\n' | b'\r' | b'\t' | 0x08 | 0x0C => 2,
+        ..0x20 => 6,
+        // With its three other bytes, a surrogate pair.
+        byte if byte >= LIMIT => 9,
+        _ => 1,
+    };
+    text.iter().map(length).sum()
+}
+
 fn write_escape(character: char, out: &mut Vec<u8>) {
     let letter = match character {
         '"' => b'"',

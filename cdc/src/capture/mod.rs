@@ -19,6 +19,7 @@ mod names;
 mod notices;
 mod options;
 mod patterns;
+mod record_size;
 mod records;
 mod rewind;
 pub(crate) mod schema;

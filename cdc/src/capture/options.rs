@@ -64,6 +64,10 @@ pub struct CaptureOptions {
     pub(crate) types: TypeOptions,
     pub(crate) snapshot: SnapshotOptions,
     pub(crate) registry: RegistryOptions,
+    /// The connector's share of the process's memory budget, in bytes.
+    pub(crate) memory_budget: Option<usize>,
+    /// The largest key or value that is built. The connector sets it when it starts.
+    pub(crate) record_bytes_max: usize,
 }
 
 /// The names of all options that were set on the connector, without salts. They tell a given value from a default.
@@ -175,6 +179,8 @@ impl Default for CaptureOptions {
             types: TypeOptions::default(),
             snapshot: SnapshotOptions::default(),
             registry: RegistryOptions::default(),
+            memory_budget: None,
+            record_bytes_max: usize::MAX,
         })
     }
 }

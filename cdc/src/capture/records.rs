@@ -12,6 +12,7 @@ use super::layout::{Event, Layout, Table};
 use super::metadata::Metadata;
 use super::notices::NoticeTopic;
 use super::options::{CaptureOptions, DeleteHandling};
+use super::record_size::RecordSize;
 use super::template::{Subject, Template};
 use super::transaction::Transaction;
 use super::value::Value;
@@ -132,10 +133,12 @@ fn check_rows(layout: &Layout, rows: Rows<'_>) -> Result<(), ChangeError> {
 
 /// Serializes the key of a row.
 pub(super) fn write_key(layout: &Layout, template: &Template<usize>, row: Image<'_>) -> Result<Bytes, ChangeError> {
-    template.write(layout.key.iter().map(|index| row.size(*index)).sum(), |index| match row.cell(index) {
+    let text_bytes = layout.key.iter().map(|index| row.size(*index)).sum();
+    let size = RecordSize::new(&layout.options, layout.options.formats()[0], text_bytes);
+    template.write(text_bytes, |index| match row.cell(index) {
         // A placeholder would merge the records of different rows.
         Cell::Unchanged => Err(ChangeError::MissingValue(layout.columns[index].name.clone())),
-        cell => layout.columns[index].value(cell, false),
+        cell => size.value(&layout.columns[index], cell, false),
     })
 }
 
@@ -195,11 +198,13 @@ impl<'a> EventWriter<'a> {
         let images = self.event.before.into_iter().chain(self.event.after);
         let sizes =
             images.flat_map(|row| (0..columns.len()).filter(|at| columns[*at].is_read()).map(move |at| row.size(at)));
-        self.layout.templates.value.write(METADATA_BYTES + sizes.sum::<usize>(), |slot| {
+        let (options, text_bytes) = (&self.layout.options, sizes.sum::<usize>());
+        let size = RecordSize::new(options, options.formats()[1], text_bytes);
+        self.layout.templates.value.write(METADATA_BYTES + text_bytes, |slot| {
             let presence = |is_present: bool| if is_present { Value::Boolean(true) } else { Value::Null };
             Ok(match slot {
                 Slot::Column(row, index) => match self.row(row) {
-                    Some(row) => columns[index].value(row.cell(index), row.is_key_only)?,
+                    Some(row) => size.value(&columns[index], row.cell(index), row.is_key_only)?,
                     None => Value::Null,
                 },
                 Slot::HasRow(row) => presence(self.row(row).is_some()),

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures_util::TryStreamExt;
+
 use super::TypeCatalog;
 use crate::postgres::quoting::array;
 use crate::postgres::{Client, ControlError, TableName};
@@ -132,7 +134,8 @@ impl TableDetails {
             }
             table.unique_indexes.push(UniqueIndex { name: row.try_get(1)?, columns, is_deferrable, is_identity });
         }
-        for row in client.query(COLUMNS, &[&with_columns]).await? {
+        let mut rows = std::pin::pin!(client.query_stream(COLUMNS, &[&with_columns]).await?);
+        while let Some(row) = rows.try_next().await? {
             let Some(table) = tables.get_mut(&row.try_get(0)?) else { continue };
             table.columns.push(ColumnDetails {
                 name: row.try_get(1)?,
@@ -145,6 +148,7 @@ impl TableDetails {
                 is_virtual: row.try_get(7)?,
             });
         }
+        tables.values_mut().for_each(|table| table.columns.shrink_to_fit());
         Ok(tables)
     }
 

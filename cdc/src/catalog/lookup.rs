@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::footprint;
 use super::membership::{NAMED_SINCE, REMEMBERED_MAX, until_visible};
 use super::{Lookup, OutboxTable, RelationQuery, Selector, Source, TableDetails, TableSet, TypeCatalog};
 use crate::postgres::quoting::array;
@@ -104,6 +105,7 @@ pub(crate) struct TableTracker {
     selector: Selector,
     is_excluded: Exclusion,
     hides: Hiding,
+    bytes_max: Option<usize>,
     tables: TableSet,
     version: String,
     /// `tables` reflects every transaction before this one.
@@ -121,12 +123,18 @@ impl TableTracker {
             selector,
             is_excluded,
             hides,
+            bytes_max: None,
             tables: TableSet::empty(),
             version,
             horizon,
             owners,
             ignored,
         }
+    }
+
+    /// Limits the memory of the tables' descriptions. See [`TableSet::excess`].
+    pub(crate) fn with_bytes_max(self, bytes_max: Option<usize>) -> TableTracker {
+        TableTracker { bytes_max, ..self }
     }
 
     pub(crate) fn tables(&self) -> &TableSet {
@@ -156,6 +164,10 @@ impl TableTracker {
         // Read first, so that a change during the other queries makes the tables stale.
         let (version, horizon) = self.read_version(client).await?;
         let selected = self.selector.resolve_at_once(client, &self.is_excluded).await?;
+        self.tables.excess = footprint::excess(client, &selected.0, self.bytes_max).await?;
+        if self.tables.excess.is_some() {
+            return Ok(&self.tables);
+        }
         let tables = self.tables.next(client, selected, &self.is_excluded, &self.source.publication).await?;
         for warning in tables.changes_since(&self.tables) {
             tracing::warn!("{warning}");
@@ -204,6 +216,9 @@ impl TableTracker {
         };
         let is_partition = owner.details.oid != relation.oid;
         let name = if !is_partition && self.selects(&relation.name) { relation.name.clone() } else { owner.name };
+        if relation.columns.iter().all(|column| owner.details.types.get(column.type_id).is_some()) {
+            return Ok(Lookup::Captured { name, details: owner.details, is_partition });
+        }
         let mut details = Arc::unwrap_or_clone(owner.details);
         let ids = details.columns.iter().map(|column| column.type_id);
         let ids: Vec<u32> = ids.chain(relation.columns.iter().map(|column| column.type_id)).collect();
@@ -301,7 +316,7 @@ impl TableTracker {
     fn lookalikes(&self, relation: &RelationQuery) -> impl Iterator<Item = &OutboxTable> {
         let has = |name: &str| relation.columns.iter().any(|column| column.name == name);
         self.tables.catalog.tables.iter().filter(move |table| {
-            let own = || table.attributes.iter().filter(|attribute| !attribute.is_generated);
+            let own = || table.attributes().filter(|attribute| !attribute.is_generated);
             // The table may have gained columns since the change.
             own().take(relation.columns.len()).all(|attribute| has(&attribute.column.name))
         })

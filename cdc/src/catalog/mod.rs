@@ -7,12 +7,16 @@
 mod captured;
 mod columns;
 mod details;
+mod footprint;
 mod lookup;
 mod membership;
 mod publication;
 mod selector;
 mod table_set;
 mod type_catalog;
+
+use std::borrow::Cow;
+use std::sync::Arc;
 
 use tokio_postgres::Row;
 
@@ -57,7 +61,10 @@ pub(crate) struct Catalog {
 pub(crate) struct OutboxTable {
     /// The table itself, then its descendants.
     pub(crate) members: Vec<Member>,
+    /// An outbox table's columns.
     attributes: Vec<Attribute>,
+    /// A captured table's columns are those of its details, which are not copied because there may be thousands.
+    details: Option<Arc<TableDetails>>,
 }
 
 /// One relation of an [`OutboxTable`].
@@ -136,7 +143,8 @@ impl Catalog {
         for root in roots {
             let own = members.extract_if(.., |(of, _)| *of == root);
             let own = own.map(|(_, member)| Member { is_duplicate: !seen.insert(member.oid), ..member });
-            let table = OutboxTable { members: own.collect(), attributes: columns::load(client, root).await? };
+            let table =
+                OutboxTable { members: own.collect(), attributes: columns::load(client, root).await?, details: None };
             // Outside a transaction, a table may have been dropped since it was selected.
             if table.members.first().is_some_and(|first| first.oid == root) {
                 tables.push(table);
@@ -190,7 +198,13 @@ impl OutboxTable {
         self.members.iter().filter(|member| !member.is_partitioned)
     }
 
-    /// A column, published or not.
+    /// All columns, published or not.
+    fn attributes(&self) -> impl Iterator<Item = Cow<'_, Attribute>> {
+        let captured = self.details.iter().flat_map(|details| &details.columns).map(table_set::attribute);
+        self.attributes.iter().map(Cow::Borrowed).chain(captured.map(Cow::Owned))
+    }
+
+    /// A column of an outbox table, published or not.
     pub(crate) fn attribute(&self, name: &str) -> Option<&Attribute> {
         self.attributes.iter().find(|attribute| attribute.column.name == name)
     }
@@ -198,14 +212,13 @@ impl OutboxTable {
     /// The table with the columns that the stream sends; with all columns if it is not published.
     pub(crate) fn relation(&self) -> Relation {
         let published = self.leaves().chain([self.root()]).find_map(|member| member.published.as_ref());
-        let sent =
-            self.attributes.iter().filter(|attribute| published.is_none_or(|published| published.sends(attribute)));
+        let sent = self.attributes().filter(|attribute| published.is_none_or(|published| published.sends(attribute)));
         let TableName { schema, name } = self.name().clone();
         Relation {
             id: self.root().oid,
             schema,
             name,
-            columns: sent.map(|attribute| attribute.column.clone()).collect(),
+            columns: sent.map(|attribute| attribute.into_owned().column).collect(),
         }
     }
 

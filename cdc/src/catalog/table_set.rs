@@ -19,6 +19,9 @@ pub(crate) struct TableSet {
     names: BTreeMap<u32, TableName>,
     /// Pairs of a selected table and an inheritance child that is captured only because it descends from it.
     pub(crate) children: Vec<(u32, u32)>,
+    /// The cause and the fix, if the selected tables do not fit into the memory budget. They were then not read, and this
+    /// set is the previous one.
+    pub(crate) excess: Option<String>,
     /// Every member's details. Those of a partition have no columns.
     details: BTreeMap<u32, Arc<TableDetails>>,
 }
@@ -26,7 +29,7 @@ pub(crate) struct TableSet {
 impl TableSet {
     pub(super) fn empty() -> TableSet {
         let catalog = Catalog { tables: Vec::new(), unmatched: Vec::new(), publication: None };
-        TableSet { catalog, names: BTreeMap::new(), children: Vec::new(), details: BTreeMap::new() }
+        TableSet { catalog, names: BTreeMap::new(), children: Vec::new(), excess: None, details: BTreeMap::new() }
     }
 
     /// Reads the tables `selected`, and those of this set that were renamed and whose name no other table has taken.
@@ -61,16 +64,16 @@ impl TableSet {
         }
         groups.retain(|root, members| members[0].oid == *root && !is_excluded(&members[0].name));
 
-        let details = load_details(client, &groups).await?;
+        let details = load_details(client, &groups, &self.details).await?;
         let table = |(root, mut members): (u32, Vec<Member>)| {
             // A relation may have been dropped between two queries.
             members.retain(|member| details.contains_key(&member.oid));
-            Some(OutboxTable { members, attributes: details.get(&root)?.columns.iter().map(attribute).collect() })
+            Some(OutboxTable { members, attributes: Vec::new(), details: Some(Arc::clone(details.get(&root)?)) })
         };
         let mut tables: Vec<OutboxTable> = groups.into_iter().filter_map(table).collect();
         tables.sort_by(|one, other| one.name().cmp(other.name()));
         let publication = publication::load(client, publication, &mut tables).await?;
-        Ok(TableSet { catalog: Catalog { tables, unmatched, publication }, names, children, details })
+        Ok(TableSet { catalog: Catalog { tables, unmatched, publication }, names, children, excess: None, details })
     }
 
     /// The name in a table's topic and records.
@@ -165,21 +168,33 @@ pub(crate) fn attached(partition: &TableName, table: &TableName) -> String {
     )
 }
 
+/// Details that have not changed are shared with `earlier`, because the stream keeps using those.
 async fn load_details(
     client: &Client,
     groups: &BTreeMap<u32, Vec<Member>>,
+    earlier: &BTreeMap<u32, Arc<TableDetails>>,
 ) -> Result<BTreeMap<u32, Arc<TableDetails>>, ControlError> {
     let members: Vec<u32> = groups.values().flatten().map(|member| member.oid).collect();
     let details = TableDetails::load_all(client, members, Vec::from_iter(groups.keys().copied())).await?;
     let ids: Vec<u32> = details.values().flat_map(|table| &table.columns).map(|column| column.type_id).collect();
     let types = Arc::new(TypeCatalog::load(client, ids).await?);
-    let with_types = |(oid, table)| (oid, Arc::new(TableDetails { types: Arc::clone(&types), ..table }));
+    let types =
+        earlier.values().next().map(|table| Arc::clone(&table.types)).filter(|same| *same == types).unwrap_or(types);
+    let with_types = |(oid, table)| {
+        let table = TableDetails { types: Arc::clone(&types), ..table };
+        (oid, earlier.get(&oid).filter(|same| ***same == table).map_or_else(|| Arc::new(table), Arc::clone))
+    };
     Ok(details.into_iter().map(with_types).collect())
 }
 
-fn attribute(details: &ColumnDetails) -> Attribute {
-    let ColumnDetails { name, type_id, type_modifier, is_generated, is_virtual, .. } = details.clone();
-    Attribute { column: Column { name, type_id, type_modifier }, type_name: String::new(), is_generated, is_virtual }
+pub(super) fn attribute(details: &ColumnDetails) -> Attribute {
+    let ColumnDetails { ref name, type_id, type_modifier, is_generated, is_virtual, .. } = *details;
+    Attribute {
+        column: Column { name: name.clone(), type_id, type_modifier },
+        type_name: String::new(),
+        is_generated,
+        is_virtual,
+    }
 }
 
 impl OutboxTable {

@@ -13,6 +13,7 @@ use crate::status::Status;
 
 mod kafka;
 mod kind;
+mod memory;
 mod rows;
 mod source;
 mod tables;

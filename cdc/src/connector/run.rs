@@ -69,11 +69,12 @@ struct TakenOver<P> {
 }
 
 pub(super) async fn run<S: ReplicationSource, C: Cluster>(
-    config: ConnectorConfig,
+    mut config: ConnectorConfig,
     source: S,
     cluster: C,
     cancelled: CancellationToken,
 ) -> Result<(), ConnectorError> {
+    config.capture.record_bytes_max = config.record_bytes_max();
     let router = Router::new(config.router.clone()).map_err(|error| ConnectorError::Config(vec![error.into()]))?;
     let router = router.with_row_bytes_max(config.row_bytes_max);
     let status = config.status.clone();

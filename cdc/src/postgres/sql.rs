@@ -4,7 +4,7 @@
 //! transaction mode, which may run consecutive statements on different server connections.
 
 use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{Error, Row, SimpleQueryMessage, SimpleQueryStream};
+use tokio_postgres::{Error, Row, RowStream, SimpleQueryMessage, SimpleQueryStream};
 
 /// Lifts `transaction_timeout`, which exists from PostgreSQL 17, for the current transaction. Returns no row.
 pub(crate) const NO_TRANSACTION_TIMEOUT: &str =
@@ -24,6 +24,11 @@ impl Client {
 
     pub(crate) async fn query(&self, query: &str, parameters: Parameters<'_>) -> Result<Vec<Row>, Error> {
         self.0.query_typed(query, &typed(parameters)).await
+    }
+
+    /// Returns the rows as they arrive. A [`Row`] takes many times the memory of its values.
+    pub(crate) async fn query_stream(&self, query: &str, parameters: Parameters<'_>) -> Result<RowStream, Error> {
+        self.0.query_typed_raw(query, typed(parameters)).await
     }
 
     pub(crate) async fn query_one(&self, query: &str, parameters: Parameters<'_>) -> Result<Row, Error> {

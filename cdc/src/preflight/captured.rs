@@ -48,6 +48,7 @@ pub(crate) fn tracker(config: &ConnectorConfig) -> TableTracker {
     let (lists, masks) = (config.capture.clone(), config.capture.clone());
     let is_excluded = Box::new(move |table: &_| lists.excludes(table));
     TableTracker::new(config.source(), is_excluded, Box::new(move |table, column| masks.hides(table, column)))
+        .with_bytes_max(config.description_bytes_max())
 }
 
 /// The tables that `config` selects now.
@@ -83,6 +84,9 @@ pub(crate) async fn check(
     config: &ConnectorConfig,
     tables: &TableSet,
 ) -> Result<Vec<Problem>, ControlError> {
+    if let Some(message) = tables.excess.clone() {
+        return Ok(vec![Problem { check: Check::Tables, scope: Scope::Connector, message }]);
+    }
     let version =
         client.query_one("select current_setting('server_version_num')::int / 10000", &[]).await?.try_get(0)?;
     let mut problems = Vec::from_iter(publication(config, tables));

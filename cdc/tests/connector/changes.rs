@@ -657,3 +657,43 @@ async fn only_the_published_part_of_a_value_counts_towards_the_row_limit() -> Re
     assert_eq!(setup.values("items").len(), 6);
     Ok(())
 }
+
+#[tokio::test]
+async fn a_row_that_grows_too_much_when_it_is_encoded_follows_on_error() -> Result<()> {
+    let table =
+        "create extension hstore; create table items (id int primary key, note text, numbers numeric[], tags hstore)";
+    let setup = Setup::new(table, Rules::default()).await?;
+    let limits = [("max.row.bytes", "100000"), ("max.bytes.in.flight", "65536")];
+    let running =
+        setup.start(&[limits[0], limits[1], ("decimal.handling.mode", "precise"), ("on.error", "dead-letter")]).await;
+    setup
+        .run(&[
+            "insert into items (id, note) values (1, repeat('x', 90000)), (2, repeat(chr(1), 90000))",
+            "insert into items (id, numbers) values (3, array_fill(1, array[40000]))",
+            "insert into items (id, tags) values (4, hstore('a', repeat(chr(1), 90000)))",
+        ])
+        .await?;
+    setup.finish(running, 9).await?;
+    assert_eq!(setup.values("items").len(), 2);
+    let letters = setup.values("dead-letter");
+    assert_eq!(letters.len(), 3);
+    assert!(letters.iter().all(|letter| letter.to_string().contains("the encoded record is larger than")));
+    Ok(())
+}
+
+#[tokio::test]
+async fn tables_that_do_not_fit_the_memory_budget_are_refused_before_anything_is_created() -> Result<()> {
+    let columns: String = (0..1000).map(|number| format!(", c{number} int")).collect();
+    let setup = Setup::new(&format!("create table items (id int primary key{columns})"), Rules::default()).await?;
+    let mut config = setup.config(&[]);
+    config.set_memory_budget(400_000);
+    let error = start(config.clone(), &setup.recorder).task.await?.unwrap_err().to_string();
+    assert!(error.contains("need 0.3 MiB, but the memory budget allows 0.2 MiB"), "{error}");
+    assert!(setup.client.query("select from pg_replication_slots", &[]).await?.is_empty());
+
+    config.set_memory_budget(800_000);
+    let running = start(config, &setup.recorder);
+    until("a session", || running.task.is_finished() || running.status.snapshot().sessions > 0).await;
+    assert_eq!(setup.finish(running, 9).await?, ["items c 9"]);
+    Ok(())
+}

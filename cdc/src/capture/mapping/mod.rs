@@ -95,6 +95,15 @@ impl ColumnMapper {
         })
     }
 
+    /// Whether the value is a string that contains JSON with the text's strings in it.
+    pub(crate) fn is_nested_json(&self) -> bool {
+        let mut codec = &self.codec;
+        while let Codec::Array { element, .. } = codec {
+            codec = element;
+        }
+        matches!(codec, Codec::Hstore { is_map: false })
+    }
+
     /// Whether the beginning of the value depends only on the beginning of the text.
     pub(crate) fn is_sequential(&self) -> bool {
         matches!(self.codec, Codec::Text | Codec::Binary(_))

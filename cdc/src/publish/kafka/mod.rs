@@ -134,7 +134,7 @@ impl KafkaCluster {
 
     /// Memory for what is in flight, or for one row that is larger than all of that.
     fn producer_config(&self) -> ProducerConfig {
-        let buffer_memory = self.config.bytes_in_flight_max.max(self.config.row_bytes_max + ROW_OVERHEAD);
+        let buffer_memory = self.config.record_bytes_max();
         let keeps_partitions = self.config.on_partitions_changed == OnPartitionsChanged::Stop;
         ProducerConfig { buffer_memory, keeps_partitions, ..ProducerConfig::default() }
     }
@@ -297,8 +297,6 @@ impl Future for KafkaOutcome {
     }
 }
 
-/// What a record may be larger than the row it is made of: headers, the frame of a dead letter.
-const ROW_OVERHEAD: usize = 64 * 1024;
 /// How long a coordinator may be unreachable, at least, before the connector reports it and starts over.
 const MAX_BLOCK_MIN: Duration = Duration::from_secs(15);
 /// How long a broker may take to make a topic.

@@ -15,9 +15,9 @@ use crate::status::TableCounters;
 
 /// Most relations that are remembered. Beyond it, those that are not captured are forgotten.
 const RELATIONS_MAX: usize = 10_000;
-/// The layouts are counted after this many may have been built, and dropped if there are more than this. They contain
-/// schemas, and are built again when they are needed.
-const LAYOUTS_MAX: usize = 500;
+/// The approximate memory of a layout, which contains schemas: for each column, and for the rest.
+const LAYOUT_COLUMN_BYTES: usize = 1024;
+const LAYOUT_BYTES: usize = 8192;
 
 /// The relations of one session, by OID.
 pub(super) struct Relations<'a> {
@@ -25,8 +25,8 @@ pub(super) struct Relations<'a> {
     by_id: BTreeMap<u32, Entry>,
     /// Whether a relation that is not in `by_id` may be one that was forgotten.
     has_forgotten: bool,
-    /// The number of layouts that may have been built since they were last counted.
-    layouts: usize,
+    /// The memory of the layouts that may have been built. Beyond its limit they are dropped, and built again when needed.
+    layout_bytes: usize,
     /// The captured tables as of the last [`refresh`](Self::refresh).
     tables: CapturedTables,
     /// The table of the last chunk.
@@ -79,6 +79,10 @@ impl Target {
         Target { name, described, details, is_partition: false, counters: Arc::default(), layout: None }
     }
 
+    fn layout_bytes(&self) -> usize {
+        LAYOUT_BYTES + LAYOUT_COLUMN_BYTES * self.described.key_flags.len()
+    }
+
     fn counted(self, config: &ConnectorConfig) -> Target {
         Target { counters: config.status.table(&self.name, &config.capture.topic(&self.name)), ..self }
     }
@@ -87,7 +91,7 @@ impl Target {
 impl<'a> Relations<'a> {
     pub(super) fn new(config: &'a ConnectorConfig) -> Relations<'a> {
         let (by_id, tables) = Default::default();
-        Relations { config, by_id, has_forgotten: false, layouts: 0, tables, snapshotted: None }
+        Relations { config, by_id, has_forgotten: false, layout_bytes: 0, tables, snapshotted: None }
     }
 
     /// Takes a description, in place of an earlier one of the same relation.
@@ -125,11 +129,15 @@ impl<'a> Relations<'a> {
         id: u32,
         reader: &mut Reader<impl ReplicationSession>,
     ) -> Result<Option<&mut Resolved>, Ended> {
-        if self.layouts > LAYOUTS_MAX {
-            if self.targets().filter(|target| target.layout.is_some()).count() > LAYOUTS_MAX {
+        let limit = self.config.layout_bytes_max();
+        if self.layout_bytes > limit {
+            // The count may be too high, because a description replaces a layout, and a skipped change builds none.
+            let built = self.targets().filter(|target| target.layout.is_some());
+            self.layout_bytes = built.map(|target| target.layout_bytes()).sum();
+            if self.layout_bytes > limit / 4 * 3 {
                 self.targets().for_each(|target| target.layout = None);
+                self.layout_bytes = 0;
             }
-            self.layouts = 0;
         }
         let Some(entry) = self.by_id.get_mut(&id) else { return Ok(None) };
         let transaction_id = reader.transaction_id();
@@ -137,8 +145,12 @@ impl<'a> Relations<'a> {
             entry.transaction_id = transaction_id;
             entry.state = Some(Box::pin(look_up(self.config, &entry.described, reader)).await?);
         }
-        self.layouts +=
-            usize::from(matches!(&entry.state, Some(Resolved::Captured(target)) if target.layout.is_none()));
+        if let Some(Resolved::Captured(target)) = &entry.state
+            && target.layout.is_none()
+        {
+            // One layout always fits.
+            self.layout_bytes += target.layout_bytes().min(limit);
+        }
         Ok(entry.state.as_mut())
     }
 
