@@ -22,6 +22,7 @@ pub(super) type Row = Map<String, Value>;
 struct Last {
     partition: i32,
     offset: i64,
+    key_columns: usize,
     row: Option<Row>,
 }
 
@@ -99,9 +100,13 @@ impl<'a> TableCopy<'a> {
         };
         let mut missing: BTreeMap<_, _> = rows.iter().map(|row| (row["id"].as_i64(), row)).collect();
         let mut differences = Vec::new();
-        for Last { partition, offset, row } in records.values() {
+        for Last { partition, offset, key_columns, row } in records.values() {
             let Some(copied) = row else { continue };
             let problem = match missing.remove(&copied.get("id").and_then(Value::as_i64)) {
+                // The row's next change would not replace this record.
+                _ if self.plan.schema.key_columns(table).is_some_and(|now| now != *key_columns) => {
+                    "has an old key".into()
+                }
                 Some(row) if is_equal(copied, row) => continue,
                 Some(row) => format!("differs from {}", Value::from(row.clone())),
                 None => "is extra".to_owned(),
@@ -123,14 +128,14 @@ impl<'a> TableCopy<'a> {
         let row = if format == Format::Flattened { value } else { value["after"].take() };
         let row = if let Value::Object(row) = row { Some(row) } else { None };
         let table = &record.topic[self.prefix.len()..];
+        let key = parse(&record.key)?;
+        let key_columns = key.as_object().context("the key is not an object")?.len();
         if row.is_none() {
-            let key = parse(&record.key)?;
-            let columns = key.as_object().context("the key is not an object")?.len();
             let replaced: &BTreeSet<(&str, usize)> = &self.plan.replaced_keys;
             let is_permanent = key["id"].as_i64().is_some_and(|id| PERMANENT.contains(&id));
-            ensure!(!is_permanent || replaced.contains(&(table, columns)), "the live row {key} was deleted");
+            ensure!(!is_permanent || replaced.contains(&(table, key_columns)), "the live row {key} was deleted");
         }
-        let last = Last { partition: record.partition, offset: record.offset, row };
+        let last = Last { partition: record.partition, offset: record.offset, key_columns, row };
         let records = self.tables.get_mut(table).context("the topic is not followed")?;
         let before = records.insert(record.key.clone().unwrap_or_default(), last);
         ensure!(before.is_none_or(|before| before.partition == record.partition), "the key is in two partitions");

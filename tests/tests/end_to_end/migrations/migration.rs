@@ -48,6 +48,11 @@ impl Schema {
         }
     }
 
+    /// Returns the number of columns in the key of one of the application's tables.
+    pub(super) fn key_columns(&self, table: &str) -> Option<usize> {
+        self.key_columns.get(table).copied()
+    }
+
     fn new_name(&mut self, prefix: &str) -> String {
         self.names += 1;
         format!("{prefix}_{}", self.names)
