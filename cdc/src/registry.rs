@@ -30,7 +30,7 @@ pub(crate) enum RegistryError {
     #[error("the schema registry at {url} is unavailable: {reason}")]
     Unavailable { url: String, reason: String },
     #[error(
-        "the schema registry refused the table's new schema as incompatible with subject {subject}: {reason}. Relax the subject's compatibility level (PUT {url}/config/{subject} with {{\"compatibility\":\"NONE\"}}), then start the connector again"
+        "the schema registry refused the table's new schema as incompatible with subject {subject}: {reason}. Relax the subject's compatibility level (PUT {url}/config/{subject} with {{\"compatibility\":\"NONE\"}})"
     )]
     Incompatible { url: String, subject: String, reason: String },
     #[error(

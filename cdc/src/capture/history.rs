@@ -210,7 +210,7 @@ impl CaptureOptions {
     }
 
     /// The entries that have never matched a column.
-    pub(super) fn unused_entries(&self) -> Vec<LayoutError> {
+    pub(crate) fn unused_entries(&self) -> Vec<LayoutError> {
         let known = self.history.0.lock();
         let unused = self.entries().filter(|(_, pattern)| !known.matched.contains(&hash(&pattern.text)));
         let error = |(option, pattern): (&str, &Pattern)| LayoutError::UnusedPattern {

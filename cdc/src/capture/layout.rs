@@ -268,22 +268,29 @@ impl CaptureOptions {
         if needed.iter().all(|needed| *needed == Needed::All) { Vec::new() } else { needed }
     }
 
-    /// Checks the options against all captured tables, and remembers the columns' names, so that a later rename is noticed.
-    pub(crate) fn check_tables(&self, tables: &[CapturedTable]) -> Vec<LayoutError> {
+    #[cfg(test)]
+    pub(super) fn check_tables(&self, tables: &[CapturedTable]) -> Vec<LayoutError> {
+        self.table_errors(tables).into_iter().map(|(_, error)| error).chain(self.unused_entries()).collect()
+    }
+
+    /// Checks the options against the tables, and remembers the columns' names, so that a later rename is noticed. Each
+    /// error has its table's OID. Of two tables that would share a topic, the later one has the error.
+    pub(crate) fn table_errors(&self, tables: &[CapturedTable]) -> Vec<(u32, LayoutError)> {
         self.observe_tables(tables);
         let (options, mut errors, mut topics) = (Arc::new(self.clone()), Vec::new(), BTreeMap::new());
         for table in tables {
             let described = Table { name: &table.name, relation: &describe(table), details: &table.details };
             let missing = |column| LayoutError::MissingKey { table: table.name.clone(), column };
             errors.extend(
-                Layout::new(&options, "", &described).map_or_else(Some, |layout| layout.missing_key.map(missing)),
+                Layout::new(&options, "", &described)
+                    .map_or_else(Some, |layout| layout.missing_key.map(missing))
+                    .map(|error| (table.details.oid, error)),
             );
             let topic = self.topic(&table.name);
             if let Some(other) = topics.insert(topic.clone(), &table.name).filter(|other| **other != table.name) {
-                errors.push(LayoutError::SharedTopic(other.clone(), table.name.clone(), topic));
+                errors.push((table.details.oid, LayoutError::SharedTopic(other.clone(), table.name.clone(), topic)));
             }
         }
-        errors.extend(self.unused_entries());
         errors
     }
 }

@@ -1,5 +1,6 @@
 //! The tables that a table connector captures, and the name under which each is published.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::TableDetails;
@@ -31,6 +32,16 @@ pub(crate) struct CapturedTable {
 
 /// The captured tables, sorted by name.
 pub(crate) type CapturedTables = Arc<[CapturedTable]>;
+
+/// The tables that the lists select, divided by whether the database allows capturing them.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Selection {
+    pub(crate) captured: CapturedTables,
+    /// The other tables, each with the cause and the fix.
+    pub(crate) left_out: BTreeMap<TableName, String>,
+    /// The problems that refuse a connector which has never run.
+    pub(crate) first_start_refusals: Vec<String>,
+}
 
 /// A relation as the stream described it.
 #[derive(Debug, Clone)]

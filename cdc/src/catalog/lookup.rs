@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::copies::{Hiding, Originals};
 use super::footprint;
 use super::membership::{NAMED_SINCE, REMEMBERED_MAX, until_visible};
-use super::{Lookup, OutboxTable, RelationQuery, Selector, Source, TableDetails, TableSet, TypeCatalog};
+use super::{Lookup, OutboxTable, RelationQuery, Selector, Source, TableDetails, TableSet, TypeCatalog, is_named};
 use crate::postgres::quoting::array;
 use crate::postgres::{Client, ControlError, TableName};
 
@@ -96,15 +97,13 @@ struct Owner {
 }
 
 type Exclusion = Box<dyn Fn(&TableName) -> bool + Send + Sync>;
-/// Whether a table's column is masked or excluded.
-type Hiding = Box<dyn Fn(&TableName, &str) -> bool + Send + Sync>;
 
 /// The selected tables, and the relations that have belonged to them since the connector started.
 pub(crate) struct TableTracker {
     source: Source,
     selector: Selector,
     is_excluded: Exclusion,
-    hides: Hiding,
+    originals: Originals,
     bytes_max: Option<usize>,
     tables: TableSet,
     version: String,
@@ -122,7 +121,7 @@ impl TableTracker {
             source,
             selector,
             is_excluded,
-            hides,
+            originals: Originals::new(hides),
             bytes_max: None,
             tables: TableSet::empty(),
             version,
@@ -168,10 +167,18 @@ impl TableTracker {
         if self.tables.excess.is_some() {
             return Ok(&self.tables);
         }
-        let tables = self.tables.next(client, selected, &self.is_excluded, &self.source.publication).await?;
+        let mut tables = self.tables.next(client, selected, &self.is_excluded, &self.source.publication).await?;
         for warning in tables.changes_since(&self.tables) {
             tracing::warn!("{warning}");
         }
+        self.originals.observe(&tables);
+        let containers = self.originals.containers(client).await?;
+        let exposure = |table: &OutboxTable| {
+            let reason = self.originals.exposure(&containers, tables.name(table), &table.relation().columns)?;
+            (!is_named(&self.source.tables, tables.name(table))).then_some((table.root().oid, reason))
+        };
+        tables.exposures =
+            tables.catalog.tables.iter().filter(|table| !table.is_listed()).filter_map(exposure).collect();
         if self.owners.len() > REMEMBERED_MAX {
             self.owners.clear();
         }
@@ -216,6 +223,19 @@ impl TableTracker {
         };
         let is_partition = owner.details.oid != relation.oid;
         let name = if !is_partition && self.selects(&relation.name) { relation.name.clone() } else { owner.name };
+        // The table may have been dropped, or have lost the column, since the change.
+        let is_implicit = self.tables.catalog.publication.as_ref().is_some_and(|publication| publication.is_implicit);
+        if is_implicit
+            && !self.tables.table(owner.details.oid).is_some_and(OutboxTable::is_listed)
+            && let Some(reason) =
+                self.originals.exposure(&self.originals.containers(client).await?, &name, &relation.columns)
+            && !is_named(&self.source.tables, &name)
+        {
+            if !self.tables.exposures.contains_key(&owner.details.oid) {
+                self.ignore(relation, &reason);
+            }
+            return Ok(Lookup::NotCaptured);
+        }
         if relation.columns.iter().all(|column| owner.details.types.get(column.type_id).is_some()) {
             return Ok(Lookup::Captured { name, details: owner.details, is_partition });
         }
@@ -249,7 +269,8 @@ impl TableTracker {
             if lineage.may_have_moved() { self.possible_parents(client, relation).await? } else { Vec::new() };
         if is_selected {
             for parent in &parents {
-                let is_exposed = |column: &&String| (self.hides)(parent, column) && !(self.hides)(name, column);
+                let hides = &self.originals.hides;
+                let is_exposed = |column: &&String| hides(parent, column) && !hides(name, column);
                 if let Some(column) = relation.columns.iter().map(|column| &column.name).find(is_exposed) {
                     let reason = format!(
                         "table {name} may have been part of {parent}, where column {column} is masked or excluded"
@@ -278,7 +299,7 @@ impl TableTracker {
     /// Warns once that a relation's changes are ignored.
     fn ignore(&mut self, relation: &RelationQuery, reason: &str) {
         if self.is_newly_ignored(relation) {
-            tracing::warn!("{reason}; its changes are ignored");
+            tracing::warn!(table = %relation.name, "changes are ignored: {reason}");
         }
     }
 

@@ -6,6 +6,7 @@
 
 mod captured;
 mod columns;
+mod copies;
 mod details;
 mod footprint;
 mod lookup;
@@ -24,13 +25,13 @@ use crate::postgres::pgoutput::Relation;
 use crate::postgres::quoting::array;
 use crate::postgres::{Client, ControlError, TableName};
 
-pub(crate) use captured::{CapturedTable, CapturedTables, Lookup, RelationQuery};
+pub(crate) use captured::{CapturedTable, CapturedTables, Lookup, RelationQuery, Selection};
 pub(crate) use columns::{Attribute, builtin_type_id};
 pub(crate) use details::{ColumnDetails, Identity, TableDetails, UniqueIndex};
 pub(crate) use lookup::TableTracker;
 pub(crate) use membership::{Candidate, Membership, Tracker};
 pub(crate) use publication::{Publication, Published};
-pub(crate) use selector::{Selector, compile_pattern};
+pub(crate) use selector::{Selector, compile_pattern, is_named};
 pub(crate) use table_set::{TableSet, attached};
 pub(crate) use type_catalog::{TypeCatalog, TypeDetails, TypeKind};
 

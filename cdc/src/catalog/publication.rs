@@ -17,6 +17,8 @@ pub(crate) struct Publication {
     pub(crate) is_via_root: bool,
     /// `publish_generated_columns = stored`.
     pub(crate) sends_generated: bool,
+    /// Whether it covers tables that it does not list: all tables, or those of a schema.
+    pub(super) is_implicit: bool,
     /// Whether it lists the outbox's tables and covers nothing else.
     pub(super) is_dedicated: bool,
 }
@@ -103,7 +105,7 @@ pub(super) async fn load(
     for member in tables.iter_mut().flat_map(|table| &mut table.members) {
         member.published = rules.of(member);
     }
-    let is_dedicated = lists_only_own && !rules.all_tables && rules.schemas.is_empty();
+    let is_implicit = rules.all_tables || !rules.schemas.is_empty();
     Ok(Some(Publication {
         publishes_inserts: row.try_get(1)?,
         publishes_updates: row.try_get(7)?,
@@ -111,7 +113,8 @@ pub(super) async fn load(
         publishes_truncates: row.try_get(9)?,
         is_via_root: rules.via_root,
         sends_generated: rules.sends_generated,
-        is_dedicated,
+        is_implicit,
+        is_dedicated: lists_only_own && !is_implicit,
     }))
 }
 

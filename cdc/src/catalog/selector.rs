@@ -12,6 +12,16 @@ const TABLES: &str =
     "select c.oid, n.nspname::text, c.relname::text from pg_class c join pg_namespace n on n.oid = c.relnamespace
     where c.relkind in ('r', 'p') and c.relpersistence <> 't' and n.nspname not in ('pg_catalog', 'information_schema')";
 
+/// The schemas in which pg_repack and pg_squeeze keep copies of the rows of the table that they rebuild.
+const HELPER_SCHEMAS: [&str; 2] = ["repack", "squeeze"];
+
+/// Whether an entry spells out the table's name, with or without an escaped dot.
+pub(crate) fn is_named(entries: &[TableName], table: &TableName) -> bool {
+    let name = table.to_string();
+    entries.contains(table)
+        || entries.iter().any(|entry| entry.to_string().replace("\\.", ".").eq_ignore_ascii_case(&name))
+}
+
 /// Debezium matches the whole of `schema.table`, ignoring case.
 pub(crate) fn compile_pattern(text: &str) -> Result<Regex, regex_lite::Error> {
     // Compiled alone first: wrapping would balance the parentheses of `a)(b`.
@@ -39,8 +49,10 @@ struct Entry {
 impl Entry {
     fn matches(&self, table: &TableName) -> bool {
         let matches_pattern = |pattern: &Regex| !self.is_exact && pattern.is_match(&table.to_string());
-        // A replica set's row contains a secret, so no pattern selects its table.
-        self.name == *table || (table.name != REPLICA_SET_TABLE && self.pattern.as_ref().is_some_and(matches_pattern))
+        // A replica set's row contains a secret, so no pattern selects its table. A helper's schema has to be spelled out.
+        let is_reserved = table.name == REPLICA_SET_TABLE
+            || (HELPER_SCHEMAS.contains(&&*table.schema) && !self.name.to_string().starts_with(&table.schema));
+        self.name == *table || (!is_reserved && self.pattern.as_ref().is_some_and(matches_pattern))
     }
 
     async fn resolve(&mut self, client: &Client) -> Result<(), ControlError> {

@@ -22,6 +22,8 @@ pub(crate) struct TableSet {
     /// The cause and the fix, if the selected tables do not fit into the memory budget. They were then not read, and this
     /// set is the previous one.
     pub(crate) excess: Option<String>,
+    /// The tables that nobody has chosen by name and that would expose hidden data, each with the cause and the fix.
+    pub(crate) exposures: BTreeMap<u32, String>,
     /// Every member's details. Those of a partition have no columns.
     details: BTreeMap<u32, Arc<TableDetails>>,
 }
@@ -29,7 +31,14 @@ pub(crate) struct TableSet {
 impl TableSet {
     pub(super) fn empty() -> TableSet {
         let catalog = Catalog { tables: Vec::new(), unmatched: Vec::new(), publication: None };
-        TableSet { catalog, names: BTreeMap::new(), children: Vec::new(), excess: None, details: BTreeMap::new() }
+        TableSet {
+            catalog,
+            names: BTreeMap::new(),
+            children: Vec::new(),
+            excess: None,
+            exposures: BTreeMap::new(),
+            details: BTreeMap::new(),
+        }
     }
 
     /// Reads the tables `selected`, and those of this set that were renamed and whose name no other table has taken.
@@ -73,7 +82,14 @@ impl TableSet {
         let mut tables: Vec<OutboxTable> = groups.into_iter().filter_map(table).collect();
         tables.sort_by(|one, other| one.name().cmp(other.name()));
         let publication = publication::load(client, publication, &mut tables).await?;
-        Ok(TableSet { catalog: Catalog { tables, unmatched, publication }, names, children, excess: None, details })
+        Ok(TableSet {
+            catalog: Catalog { tables, unmatched, publication },
+            names,
+            children,
+            excess: None,
+            exposures: BTreeMap::new(),
+            details,
+        })
     }
 
     /// The name in a table's topic and records.
@@ -198,6 +214,11 @@ pub(super) fn attribute(details: &ColumnDetails) -> Attribute {
 }
 
 impl OutboxTable {
+    /// Whether the publication lists the table by name.
+    pub(super) fn is_listed(&self) -> bool {
+        self.root().published.as_ref().is_some_and(|published| published.entry != 0)
+    }
+
     /// Whether the publication covers the table and every partition of it.
     pub(crate) fn is_published(&self) -> bool {
         let is_published = |member: &Member| member.published.is_some();

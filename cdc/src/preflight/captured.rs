@@ -1,11 +1,11 @@
 //! What must be true of a database before its tables can be captured. The connector, `cdc init` and doctor share it.
 
-use super::{Check, CheckFailure, identity, slot};
-use crate::capture::{LayoutError, default_key};
-use crate::catalog::{CapturedTable, CapturedTables, OutboxTable, TableSet, TableTracker, attached};
+use super::{Check, CheckFailure, creation_note, identity, slot};
+use crate::capture::default_key;
+use crate::catalog::{CapturedTable, CapturedTables, OutboxTable, TableSet, TableTracker, attached, is_named};
 use crate::config::ConnectorConfig;
 use crate::postgres::quoting::{array, identifier, literal};
-use crate::postgres::{Client, ControlError};
+use crate::postgres::{Client, ControlError, TableName};
 
 /// Each table is in the progress record, which must stay below 1 MiB.
 const TABLES_MAX: usize = 5000;
@@ -15,32 +15,66 @@ const TABLES_MAX: usize = 5000;
 pub(crate) struct Problem {
     pub(crate) check: Check,
     pub(crate) scope: Scope,
+    /// Whether it is about an entry of `table.include.list`, or about a table that an entry names.
+    is_explicit: bool,
     /// The cause and the fix.
     pub(crate) message: String,
 }
 
-/// What a [`Problem`] is about, which decides whether setup fixes it and whether it stops a running connector.
+/// What a [`Problem`] is about, which decides whether setup fixes it and what it means for the connector.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scope {
     /// The connector as a whole.
     Connector,
     /// A publication or slot that setup creates.
     Missing,
-    /// The table with this OID must not be published as it is.
+    /// The table with this OID is left out, and must not be published as it is.
     Table(u32),
-    /// The table with this OID is not in the publication.
+    /// The table with this OID is left out only because it is not in the publication.
     Unpublished(u32),
     /// A list entry that selects nothing, or a table that snapshots cannot read. The stream is not affected.
     Start,
+    /// A column that the records lack.
+    Warning,
     /// An entry of a column option that matches nothing, although the slot exists. The column may have been dropped, so
     /// the connector decides once it has read its progress.
     UnusedEntry,
 }
 
 impl Problem {
+    fn of_connector(check: Check, scope: Scope, message: String) -> Problem {
+        Problem { check, scope, is_explicit: false, message }
+    }
+
+    /// Whether it stops the whole connector. After the first start, no problem of a single table does.
+    pub(crate) fn is_fatal(&self, is_first_start: bool) -> bool {
+        match self.scope {
+            Scope::Connector | Scope::Missing => true,
+            Scope::Table(_) | Scope::Unpublished(_) | Scope::Start => is_first_start && self.is_explicit,
+            Scope::Warning | Scope::UnusedEntry => false,
+        }
+    }
+
+    /// The OID of the table that it leaves out.
+    pub(crate) fn left_out(&self) -> Option<u32> {
+        match self.scope {
+            Scope::Table(oid) | Scope::Unpublished(oid) => Some(oid),
+            _ => None,
+        }
+    }
+
     pub(crate) fn is_fixed_by_setup(&self) -> bool {
         matches!(self.scope, Scope::Missing | Scope::Unpublished(_))
     }
+}
+
+/// Whether the database shows that no connector has run: the slot is missing, or is where setup created it. Only the
+/// progress can tell that about a slot which another program has read.
+pub(crate) async fn is_first_start(client: &Client, config: &ConnectorConfig) -> Result<bool, ControlError> {
+    let query = "select from pg_replication_slots s where slot_name = $1 and (active or not exists (
+        select from pg_publication p where pubname = $2
+            and obj_description(p.oid, 'pg_publication') = $3::text || s.confirmed_flush_lsn))";
+    Ok(client.query_opt(query, &[&config.slot, &config.publication, &creation_note(&config.slot)]).await?.is_none())
 }
 
 /// A tracker of the tables that `config` selects. It has read nothing yet.
@@ -85,61 +119,84 @@ pub(crate) async fn check(
     tables: &TableSet,
 ) -> Result<Vec<Problem>, ControlError> {
     if let Some(message) = tables.excess.clone() {
-        return Ok(vec![Problem { check: Check::Tables, scope: Scope::Connector, message }]);
+        return Ok(vec![Problem::of_connector(Check::Tables, Scope::Connector, message)]);
     }
     let version =
         client.query_one("select current_setting('server_version_num')::int / 10000", &[]).await?.try_get(0)?;
     let mut problems = Vec::from_iter(publication(config, tables));
-    let mut add = |check, scope, message| problems.push(Problem { check, scope, message });
     if tables.catalog.tables.len() > TABLES_MAX {
         let message = format!("the lists select more than {TABLES_MAX} tables. Divide them among several connectors");
-        add(Check::Tables, Scope::Connector, message);
+        problems.push(Problem::of_connector(Check::Tables, Scope::Connector, message));
     }
     for entry in &tables.catalog.unmatched {
-        add(
-            Check::Tables,
-            Scope::Start,
-            format!(
-                "{entry} in table.include.list selects no table: it does not exist, is not an ordinary or partitioned table, or is excluded. If it was renamed or moved, use its new name. If it was dropped, remove the entry; to publish its last changes first, join it with another entry, as in public\\.(orders|dropped)"
-            ),
-        );
+        let message = unmatched(entry);
+        problems.push(Problem { check: Check::Tables, scope: Scope::Start, is_explicit: true, message });
+    }
+    let (column_problems, mut unread) = (columns(config, tables), Vec::new());
+    if config.capture.snapshot.reads_tables() || config.capture.reselects() {
+        unread = unreadable(client, config, tables).await?;
     }
     for table in &tables.catalog.tables {
         let oid = table.root().oid;
+        let mut add = |check, scope, message| {
+            problems.push(Problem { check, scope, is_explicit: is_named(&config.tables, tables.name(table)), message });
+        };
         let identity = identity::problems(tables, table, &key(config, tables, table), version);
-        let mut refusals = [missing_from_stream(config, table), identity].concat();
-        refusals.extend(identity::publishing_refusal(tables, table, &config.publication));
-        // Publishing a refused table is no fix.
-        let is_unpublished = refusals.is_empty() && tables.catalog.publication.is_some() && !table.is_published();
-        for message in refusals {
-            add(Check::Tables, Scope::Table(oid), message);
-        }
-        if is_unpublished {
+        let own = [missing_from_stream(config, table), identity].concat().into_iter();
+        let own = own.chain(identity::publishing_refusal(tables, table, &config.publication));
+        let of_columns =
+            column_problems.iter().filter(|(of, _)| *of == oid).map(|(_, message)| (Check::Columns, message.clone()));
+        let refusals: Vec<_> = of_columns.chain(own.map(|message| (Check::Tables, message))).collect();
+        let is_suitable = refusals.is_empty();
+        refusals.into_iter().for_each(|(check, message)| add(check, Scope::Table(oid), message));
+        // Publishing an unsuitable table is no fix.
+        if is_suitable && tables.catalog.publication.is_some() && !table.is_published() {
             let (name, publication) = (table.name(), &config.publication);
-            add(
-                Check::Tables,
-                Scope::Unpublished(oid),
-                format!(
-                    "table {name} is not in publication {publication}, so its changes are missing from the stream. Run `pillion cdc init --apply`, or `ALTER PUBLICATION {} ADD TABLE ONLY {}`. A snapshot then publishes its rows, but not the deletes that were missed",
-                    identifier(publication),
-                    name.quoted()
-                ),
+            let message = format!(
+                "table {name} is not in publication {publication}, so its changes are missing from the stream. Run `pillion cdc init --apply`, or `ALTER PUBLICATION {} ADD TABLE ONLY {}`",
+                identifier(publication),
+                name.quoted()
             );
+            add(Check::Tables, Scope::Unpublished(oid), message);
+        }
+        if let Some(message) = unsent_generated(config, tables, table, version).filter(|_| is_suitable) {
+            add(Check::Columns, Scope::Warning, message);
+        }
+        for (_, failure) in unread.iter().filter(|(of, _)| *of == oid) {
+            let message = format!("{failure}. Only snapshots and unavailable.value.mode=reselect read tables");
+            add(Check::Tables, Scope::Start, message);
         }
     }
-    for (scope, message) in columns(client, config, tables).await? {
-        add(Check::Columns, scope, message);
-    }
-    if config.capture.snapshot.reads_tables() || config.capture.reselects() {
-        for (_, failure) in unreadable(client, config, tables).await? {
-            add(
-                Check::Tables,
-                Scope::Start,
-                format!("{failure}. Only snapshots and unavailable.value.mode=reselect read tables"),
-            );
-        }
+    for error in config.capture.unused_entries() {
+        let query = "select from pg_replication_slots where slot_name = $1";
+        let has_slot = client.query_opt(query, &[&config.slot]).await?.is_some();
+        let scope = if has_slot { Scope::UnusedEntry } else { Scope::Connector };
+        problems.push(Problem::of_connector(Check::Columns, scope, error.to_string()));
     }
     Ok(problems)
+}
+
+/// The cause and the fix for an entry of `table.include.list` that selects nothing.
+pub(crate) fn unmatched(entry: &TableName) -> String {
+    format!(
+        "{entry} in table.include.list selects no table: it does not exist, is not an ordinary or partitioned table, or is excluded. If it was renamed or moved, use its new name. If it was dropped, remove the entry once its last changes are published"
+    )
+}
+
+/// The warning about generated columns that the records lack although the options select them.
+fn unsent_generated(config: &ConnectorConfig, tables: &TableSet, table: &OutboxTable, version: i32) -> Option<String> {
+    let (name, sent) = (tables.name(table), identity::sent_columns(tables, table, version));
+    let unsent = tables.details(table.root()).columns.iter().filter(|column| {
+        column.is_generated && !sent.contains(&column.name) && !config.capture.omits(name, &column.name)
+    });
+    let unsent: Vec<&str> = unsent.map(|column| column.name.as_str()).collect();
+    (!unsent.is_empty()).then(|| {
+        format!(
+            "the records of table {name} lack its generated columns ({}). PostgreSQL sends only stored ones, from version 18, if they are in the publication's column list or after `ALTER PUBLICATION {} SET (publish_generated_columns = stored)`. To accept that, add them to column.exclude.list",
+            unsent.join(", "),
+            identifier(&config.publication)
+        )
+    })
 }
 
 /// The tables of which the role cannot read all rows, or all the columns that a snapshot needs.
@@ -174,7 +231,7 @@ fn publication(config: &ConnectorConfig, tables: &TableSet) -> Option<Problem> {
         let message = format!(
             "publication {name} does not exist. Run `pillion cdc init --apply`, or correct publication.name. If it was dropped, the changes since then are missing from the stream: drop the slot too, and {RECOVERY}"
         );
-        return Some(Problem { check: Check::Publication, scope: Scope::Missing, message });
+        return Some(Problem::of_connector(Check::Publication, Scope::Missing, message));
     };
     let operations = [
         ("inserts", publication.publishes_inserts || options.skips("c")),
@@ -188,17 +245,16 @@ fn publication(config: &ConnectorConfig, tables: &TableSet) -> Option<Problem> {
         missing.join(", "),
         identifier(name)
     );
-    (!missing.is_empty()).then_some(Problem { check: Check::Publication, scope: Scope::Connector, message })
+    (!missing.is_empty()).then(|| Problem::of_connector(Check::Publication, Scope::Connector, message))
 }
 
 /// Why changes of a table would be missing from the stream even if it is published.
 fn missing_from_stream(config: &ConnectorConfig, table: &OutboxTable) -> Vec<String> {
     let unlogged = table.leaves().filter(|leaf| !leaf.is_logged).map(|leaf| {
         format!(
-            "table {} is unlogged or foreign, so its changes are not in the WAL. Run `ALTER TABLE {} SET LOGGED` and `pillion cdc snapshot {}`, or stop capturing it with table.exclude.list, or detach it if it is a partition",
+            "table {} is unlogged or foreign, so its changes are not in the WAL. Run `ALTER TABLE {} SET LOGGED`, or stop capturing it with table.exclude.list, or detach it if it is a partition",
             leaf.name,
-            leaf.name.quoted(),
-            table.name()
+            leaf.name.quoted()
         )
     });
     let sent_as = table.root().published.as_ref().map(|published| published.sent_as);
@@ -209,32 +265,33 @@ fn missing_from_stream(config: &ConnectorConfig, table: &OutboxTable) -> Vec<Str
     unlogged.chain(as_parent).collect()
 }
 
-/// The column options that do not fit the tables.
-async fn columns(
-    client: &Client,
-    config: &ConnectorConfig,
-    tables: &TableSet,
-) -> Result<Vec<(Scope, String)>, ControlError> {
-    let described: Vec<_> = tables.catalog.tables.iter().map(|table| tables.describe(table)).collect();
-    let mut problems = Vec::new();
-    for error in config.capture.check_tables(&described) {
-        let query = "select from pg_replication_slots where slot_name = $1";
-        let is_undecided = matches!(error, LayoutError::UnusedPattern { .. })
-            && client.query_opt(query, &[&config.slot]).await?.is_some();
-        problems.push((if is_undecided { Scope::UnusedEntry } else { Scope::Connector }, error.to_string()));
-    }
+/// The tables that the column options do not fit, or that would expose what the options hide.
+fn columns(config: &ConnectorConfig, tables: &TableSet) -> Vec<(u32, String)> {
+    // The table that was published first keeps a topic that two would share.
+    let mut ordered: Vec<&OutboxTable> = tables.catalog.tables.iter().collect();
+    ordered
+        .sort_by_key(|table| (table.root().published.as_ref().map_or(u32::MAX, |sent| sent.entry), table.root().oid));
+    let described: Vec<_> = ordered.into_iter().map(|table| tables.describe(table)).collect();
+    let errors = config.capture.table_errors(&described).into_iter();
+    let mut problems: Vec<_> = errors.map(|(oid, error)| (oid, error.to_string())).collect();
     // Nobody has listed such a child, so nobody may have thought of its columns.
     for (parent, child) in tables.children.iter().filter_map(|pair| tables.table(pair.0).zip(tables.table(pair.1))) {
+        let oid = child.root().oid;
         let (columns, parent, child) = (&tables.details(parent.root()).columns, tables.name(parent), child.name());
         let hides = |table, column| config.capture.hides(table, column);
         if let Some(column) = columns.iter().find(|column| hides(parent, &column.name) && !hides(child, &column.name)) {
-            problems.push((Scope::Connector, format!(
+            problems.push((oid, format!(
                 "table {child} inherits column {} from {parent}, where it is masked or excluded. Extend that option to {child}, or add the table to table.exclude.list",
                 column.name
             )));
         }
     }
-    Ok(problems)
+    for (oid, reason) in &tables.exposures {
+        if problems.iter().all(|(other, _)| other != oid) {
+            problems.push((*oid, reason.clone()));
+        }
+    }
+    problems
 }
 
 const RECOVERY: &str = "run `pillion cdc init --apply`, start once with --adopt-slot, and run `pillion cdc snapshot` for each table. Rows that were deleted meanwhile get no delete event";
@@ -254,7 +311,7 @@ pub(crate) async fn slot(client: &Client, name: &str) -> Result<Option<(CheckFai
             )),
             other => (Scope::Connector, other.to_string()),
         };
-        (failure, Problem { check: Check::Slot, scope, message })
+        (failure, Problem::of_connector(Check::Slot, scope, message))
     }))
 }
 

@@ -11,14 +11,8 @@ const REJECTS: &str = "PostgreSQL rejects its updates and deletes while it is pu
 /// The problems of `table`, whose records have the columns `key` as their key. `version` is the server's major version.
 pub(super) fn problems(tables: &TableSet, table: &OutboxTable, key: &[String], version: i32) -> Vec<String> {
     let (root, publication) = (tables.details(table.root()), tables.catalog.publication.as_ref());
-    let sends_generated = publication.is_some_and(|publication| publication.sends_generated);
-    let relation = table.relation();
-    let is_sent = |name: &String| match table.is_published() {
-        true => relation.columns.iter().any(|column| column.name == *name),
-        false => {
-            root.column(name).is_some_and(|column| !column.is_generated || (sends_generated && !column.is_virtual))
-        }
-    };
+    let sent = sent_columns(tables, table, version);
+    let is_sent = |name: &String| sent.contains(name);
     let unsent = |column: &str, role: &str| {
         format!(
             "column {column} of table {} is part of {role}, but is not in the stream. Add it to the publication's column list if there is one. A generated column must be stored, and needs PostgreSQL 18 and a publication with publish_generated_columns = stored",
@@ -49,6 +43,18 @@ pub(super) fn problems(tables: &TableSet, table: &OutboxTable, key: &[String], v
         }
     }
     problems
+}
+
+/// The columns that the stream sends, or will send once setup has published the table.
+pub(super) fn sent_columns(tables: &TableSet, table: &OutboxTable, version: i32) -> Vec<String> {
+    if table.is_published() {
+        return table.relation().columns.into_iter().map(|column| column.name).collect();
+    }
+    let sends_generated =
+        tables.catalog.publication.as_ref().map_or(version >= 18, |existing| existing.sends_generated);
+    let columns = tables.details(table.root()).columns.iter();
+    let sent = columns.filter(|column| !column.is_generated || (sends_generated && !column.is_virtual));
+    sent.map(|column| column.name.clone()).collect()
 }
 
 /// The risk of publishing a partitioned table whose new partitions have no identity. They inherit only a primary key.

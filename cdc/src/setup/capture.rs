@@ -2,27 +2,77 @@
 //! an existing publication only by adding tables.
 
 use super::{Setup, run_each, slot, statements};
-use crate::catalog::{OutboxTable, Source, TableSet};
+use crate::catalog::{OutboxTable, Source, TableSet, is_named};
 use crate::config::ConnectorConfig;
-use crate::postgres::quoting::identifier;
+use crate::postgres::quoting::{array, identifier};
 use crate::postgres::{Control, ControlError};
-use crate::preflight::captured;
+use crate::preflight::captured::{self, Scope};
 
-/// The statements that create what is missing, up to the slot's. The tables must have passed the checks.
-pub(super) fn statements_before_slot(config: &ConnectorConfig, tables: &TableSet, role: Option<&str>) -> Vec<String> {
-    let (catalog, mut sql) = (&tables.catalog, Vec::new());
-    if catalog.publication.is_none() {
+/// The tables that setup publishes, and the problems that it does not fix.
+pub(crate) struct Plan<'a> {
+    pub(crate) tables: Vec<&'a OutboxTable>,
+    /// Tables of a pattern that only another role can publish.
+    pub(super) unowned: Vec<&'a OutboxTable>,
+    /// If there are any, nothing may be changed.
+    pub(super) refusals: Vec<String>,
+    pub(super) warnings: Vec<String>,
+}
+
+impl<'a> Plan<'a> {
+    pub(crate) async fn new(
+        control: &Control,
+        config: &ConnectorConfig,
+        tables: &'a TableSet,
+    ) -> Result<Plan<'a>, ControlError> {
+        let client = control.client();
+        let mut problems = captured::check(client, config, tables).await?;
+        problems.extend(captured::slot(client, &config.slot).await?.map(|(_, problem)| problem));
+        problems.retain(|problem| problem.scope != Scope::UnusedEntry && !problem.is_fixed_by_setup());
+        let is_suitable =
+            |table: &&OutboxTable| problems.iter().all(|problem| problem.left_out() != Some(table.root().oid));
+        let suitable = tables.catalog.tables.iter().filter(is_suitable);
+        let matched = suitable.clone().filter(|table| !table.is_published() && !is_named(&config.tables, table.name()));
+        let query = "select array(select oid from pg_class
+            where oid in (select unnest($1::oid[])) and not pg_has_role(relowner, 'USAGE'))";
+        let others: Vec<u32> =
+            client.query_one(query, &[&array(matched.map(|table| table.root().oid))]).await?.try_get(0)?;
+        let (unowned, tables) = suitable.partition(|table| others.contains(&table.root().oid));
+        let mut plan = Plan { tables, unowned, refusals: Vec::new(), warnings: Vec::new() };
+        let is_first_start = captured::is_first_start(client, config).await?;
+        for problem in problems {
+            match problem.left_out() {
+                _ if problem.is_fatal(is_first_start) => plan.refusals.push(problem.message),
+                Some(_) => plan.warnings.push(format!("a table is left out: {}", problem.message)),
+                None => plan.warnings.push(problem.message),
+            }
+        }
+        plan.warnings.extend(plan.unowned.iter().map(|table| {
+            format!("only the owner of table {} can publish it. It is left out until then", table.name())
+        }));
+        Ok(plan)
+    }
+}
+
+/// The statements that create what is missing for the tables `chosen`, up to the slot's.
+pub(super) fn statements_before_slot(
+    config: &ConnectorConfig,
+    tables: &TableSet,
+    chosen: &[&OutboxTable],
+    role: Option<&str>,
+) -> Vec<String> {
+    let mut sql = Vec::new();
+    if tables.catalog.publication.is_none() {
         sql.push(statements::create_capture_publication(&config.publication));
     }
-    let unpublished = catalog.tables.iter().filter(|table| !table.is_published());
+    let unpublished = chosen.iter().filter(|table| !table.is_published());
     sql.extend(unpublished.map(|table| statements::add_only(&config.publication, table.name())));
     if let Some(role) = role {
         sql.push(statements::create_role(role, "The connector replicates, and reads the tables for snapshots."));
-        let mut schemas: Vec<&str> = catalog.tables.iter().map(|table| table.name().schema.as_str()).collect();
+        let mut schemas: Vec<&str> = chosen.iter().map(|table| table.name().schema.as_str()).collect();
         schemas.dedup();
         sql.extend(schemas.iter().map(|schema| statements::grant_schema(schema, role)));
         let grant = |table: &OutboxTable| format!("GRANT SELECT ON {} TO {};", table.name().quoted(), identifier(role));
-        sql.extend(catalog.tables.iter().map(grant));
+        sql.extend(chosen.iter().copied().map(grant));
     }
     sql
 }
@@ -43,14 +93,15 @@ pub(super) fn slot_source(config: &ConnectorConfig, tables: &TableSet) -> Source
     Source { publication, ..config.source() }
 }
 
-/// Creates what is missing for `tables`, which must have passed the checks.
+/// Creates what is missing for the tables `chosen`, which must be among those of a [`Plan`].
 pub(crate) async fn create(
     control: &Control,
     config: &ConnectorConfig,
     tables: &TableSet,
+    chosen: &[&OutboxTable],
     role: Option<&str>,
 ) -> Result<(), ControlError> {
-    run_each(control, statements_before_slot(config, tables, role)).await?;
+    run_each(control, statements_before_slot(config, tables, chosen, role)).await?;
     slot::create(control, &slot_source(config, tables)).await?;
     match role {
         Some(role) => Ok(control.client().batch_execute(&statements::verify_role(role)).await?),
@@ -70,28 +121,16 @@ pub(crate) async fn publish(control: &Control, publication: &str, table: &Outbox
 /// Sets the database up for a connector with `capture=tables`, by running
 /// [`SetupInspection::statements`](super::SetupInspection::statements).
 ///
-/// Returns the reasons why the tables cannot be captured, each with its fix. If there are any, nothing was changed.
+/// Returns the reasons why the connector would be refused, each with its fix. If there are any, nothing was changed.
 ///
 /// # Errors
 /// [`ControlError`] when the database cannot be reached or rejects a statement; the earlier ones stay in effect.
 pub async fn apply_capture(config: &ConnectorConfig, setup: &Setup) -> Result<Vec<String>, ControlError> {
     let control = Control::connect(&config.postgres).await?;
     let tables = captured::load(control.client(), config).await?;
-    let refusals = refusals(&control, config, &tables).await?;
-    if refusals.is_empty() {
-        create(&control, config, &tables, setup.role.as_deref()).await?;
+    let plan = Plan::new(&control, config, &tables).await?;
+    if plan.refusals.is_empty() {
+        create(&control, config, &tables, &plan.tables, setup.role.as_deref()).await?;
     }
-    Ok(refusals)
-}
-
-/// The problems that setup does not fix.
-pub(super) async fn refusals(
-    control: &Control,
-    config: &ConnectorConfig,
-    tables: &TableSet,
-) -> Result<Vec<String>, ControlError> {
-    let mut problems = captured::check(control.client(), config, tables).await?;
-    problems.extend(captured::slot(control.client(), &config.slot).await?.map(|(_, problem)| problem));
-    problems.retain(|problem| problem.scope != captured::Scope::UnusedEntry);
-    Ok(problems.into_iter().filter(|problem| !problem.is_fixed_by_setup()).map(|problem| problem.message).collect())
+    Ok(plan.refusals)
 }

@@ -1,6 +1,6 @@
 //! Checks, before `outbox init` changes anything, that the server and the role allow every step.
 
-use super::{Setup, capture, statements};
+use super::{Plan, Setup, capture, statements};
 use crate::catalog::{Catalog, TableSet};
 use crate::config::{ConnectorConfig, SnapshotMode};
 use crate::postgres::quoting::identifier;
@@ -20,6 +20,8 @@ pub struct SetupInspection {
     /// With `capture=tables`: the statements that create what is missing, to be run one by one in one session. There are
     /// none if a table is refused.
     pub statements: Vec<String>,
+    /// With `capture=tables`: the problems that refuse nothing, such as tables that are left out, each with its fix.
+    pub warnings: Vec<String>,
 }
 
 /// Checks `wal_level`, free slots and the privileges for the objects that are missing. Changes nothing.
@@ -42,7 +44,8 @@ pub async fn inspect(config: &ConnectorConfig, setup: &Setup) -> Result<SetupIns
     }
     if config.capture.is_enabled() {
         let tables = captured::load(client, config).await?;
-        let found = inspect_capture(&control, config, &tables, setup.role.as_deref()).await?;
+        let plan = Plan::new(&control, config, &tables).await?;
+        let found = inspect_capture(&control, config, &tables, &plan, setup.role.as_deref()).await?;
         return Ok(SetupInspection { problems: [inspector.found.problems, found.problems].concat(), ..found });
     }
     let catalog = Catalog::of(client, &config.tables, &config.publication).await?;
@@ -66,27 +69,28 @@ pub(crate) async fn inspect_capture(
     control: &Control,
     config: &ConnectorConfig,
     tables: &TableSet,
+    plan: &Plan<'_>,
     role: Option<&str>,
 ) -> Result<SetupInspection, ControlError> {
     let mut inspector = Inspector::new(control.client()).await?;
-    inspector.publication(&Catalog { unmatched: Vec::new(), ..tables.catalog.clone() }, &config.publication).await?;
-    let entries = tables
-        .catalog
-        .tables
-        .iter()
-        .map(|table| (format!("publication entry for {}", table.name()), table.is_published()));
+    let chosen = plan.tables.iter().copied().cloned().collect();
+    let catalog = Catalog { tables: chosen, unmatched: Vec::new(), publication: None };
+    inspector.publication(&catalog, &config.publication).await?;
+    let entries =
+        plan.tables.iter().map(|table| (format!("publication entry for {}", table.name()), table.is_published()));
     inspector.found.objects.extend(entries);
     let has_slot = slot_state(control, &config.slot).await?.is_some();
     inspector.found.objects.push((format!("replication slot {}", config.slot), has_slot));
     if let Some(role) = role {
         inspector.role(role).await?;
     }
-    let (refusals, mut sql) = (capture::refusals(control, config, tables).await?, Vec::new());
+    let (refusals, warnings, mut sql) = (plan.refusals.clone(), plan.warnings.clone(), Vec::new());
     if refusals.is_empty() {
-        sql = capture::statements_before_slot(config, tables, role);
+        // Another role may run the printed statements.
+        sql = capture::statements_before_slot(config, tables, &[&plan.tables[..], &plan.unowned].concat(), role);
         sql.extend(statements::create_slot(&capture::slot_source(config, tables)).into_iter().filter(|_| !has_slot));
     }
-    Ok(SetupInspection { refusals, statements: sql, ..inspector.found })
+    Ok(SetupInspection { refusals, warnings, statements: sql, ..inspector.found })
 }
 
 struct Inspector<'a> {

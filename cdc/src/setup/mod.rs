@@ -16,7 +16,7 @@ use crate::postgres::quoting::array;
 use crate::postgres::{Control, ControlError, NO_TRANSACTION_TIMEOUT, PostgresUrl, TableName};
 
 pub use capture::apply_capture;
-pub(crate) use capture::{create as create_capture, may_extend, publish as publish_table};
+pub(crate) use capture::{Plan, create as create_capture, may_extend, publish as publish_table};
 pub(crate) use inspection::inspect_capture;
 pub use inspection::{SetupInspection, inspect};
 pub use partitions::Interval;

@@ -49,19 +49,27 @@ pub(super) const PATTERN_NOTE: &str = "-- table.include.list has a regular expre
 
 pub(super) fn create_publication(publication: &str) -> String {
     let comment = "It replicates only inserts, so rows can be deleted at any time, even in the same transaction.";
-    publication_of(publication, "insert", comment)
+    publication_of(publication, "insert", "", comment)
 }
 
 pub(super) fn create_capture_publication(publication: &str) -> String {
     let comment = "It lists the tables by name, because each needs a replica identity once it is published.";
-    publication_of(publication, "insert, update, delete, truncate", comment)
+    let generated = format!(
+        "
+    IF current_setting('server_version_num')::int >= 180000 THEN
+      ALTER PUBLICATION {} SET (publish_generated_columns = stored);
+    END IF;",
+        identifier(publication)
+    );
+    publication_of(publication, "insert, update, delete, truncate", &generated, comment)
 }
 
-fn publication_of(publication: &str, operations: &str, comment: &str) -> String {
+/// The statements `then` run only if the publication is created.
+fn publication_of(publication: &str, operations: &str, then: &str, comment: &str) -> String {
     let body = format!(
         "BEGIN
   IF NOT EXISTS (SELECT FROM pg_publication WHERE pubname = {}) THEN
-    CREATE PUBLICATION {} WITH (publish = '{operations}', publish_via_partition_root = true);
+    CREATE PUBLICATION {} WITH (publish = '{operations}', publish_via_partition_root = true);{then}
   END IF;
 END",
         literal(publication),

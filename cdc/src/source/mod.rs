@@ -21,7 +21,7 @@ use pillion_trace_context::causes;
 use thiserror::Error;
 use tokio::sync::watch;
 
-use crate::catalog::{Candidate, CapturedTables, Lookup, Membership, RelationQuery};
+use crate::catalog::{Candidate, Lookup, Membership, RelationQuery, Selection};
 use crate::postgres::pgoutput::DecodeError;
 use crate::postgres::walsender::WalsenderError;
 use crate::postgres::{ControlError, Lsn, PostgresUrl, ServerIdentity};
@@ -106,9 +106,9 @@ pub(crate) trait ReplicationSession: Send {
         None
     }
 
-    /// With `capture=tables`: the captured tables, which are kept up to date while the session is open.
-    fn captured_tables(&self) -> watch::Receiver<CapturedTables> {
-        watch::channel(CapturedTables::default()).1
+    /// With `capture=tables`: the selected tables, which are kept up to date while the session is open.
+    fn captured_tables(&self) -> watch::Receiver<Selection> {
+        watch::channel(Selection::default()).1
     }
 
     /// The slot of another connector that publishes this database's emitted messages of the same prefix, if any does.

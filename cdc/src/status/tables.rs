@@ -191,7 +191,6 @@ impl TableCounters {
         *self.stale.lock() = stale;
     }
 
-    #[allow(dead_code)]
     pub(crate) fn set_left_out(&self, reason: Option<String>) {
         *self.left_out.lock() = reason;
     }

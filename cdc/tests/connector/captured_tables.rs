@@ -12,7 +12,7 @@ use crate::findings::assert_says;
 use crate::recorder::Recorder;
 use crate::{halt, server_version, start, until, until_true};
 
-async fn database(sql: &str) -> Result<(Server, Client, Recorder)> {
+pub(crate) async fn database(sql: &str) -> Result<(Server, Client, Recorder)> {
     let server = Server::start().await?;
     let client = server.connect().await?;
     client.batch_execute(sql).await?;
@@ -20,23 +20,23 @@ async fn database(sql: &str) -> Result<(Server, Client, Recorder)> {
 }
 
 /// A connector with `auto.init` and without snapshots.
-fn config(server: &Server, tables: &str) -> ConnectorConfig {
+pub(crate) fn config(server: &Server, tables: &str) -> ConnectorConfig {
     let common = [("capture", "tables"), ("preset", "readable"), ("snapshot.mode", "no_data")];
     with(with(crate::config(server), &common), &[("table.include.list", tables)])
 }
 
-fn with(mut config: ConnectorConfig, options: &[(&str, &str)]) -> ConnectorConfig {
+pub(crate) fn with(mut config: ConnectorConfig, options: &[(&str, &str)]) -> ConnectorConfig {
     options.iter().for_each(|(name, value)| config.set(name, value).unwrap());
     config
 }
 
-async fn init(config: &ConnectorConfig) -> Result<()> {
+pub(crate) async fn init(config: &ConnectorConfig) -> Result<()> {
     assert_eq!(outbox::apply_capture(config, &Setup::default()).await?, [""; 0]);
     Ok(())
 }
 
 /// Waits for the insert of the last of `expected`, which are `topic:id` without the topic prefix, and compares all.
-async fn assert_inserts(recorder: &Recorder, expected: &[&str]) {
+pub(crate) async fn assert_inserts(recorder: &Recorder, expected: &[&str]) {
     let inserts = || -> Vec<String> {
         let insert = |event: &pillion_cdc::router::OutboxEvent| {
             let value: Value = serde_json::from_slice(event.value.as_ref()?).unwrap();
@@ -50,7 +50,7 @@ async fn assert_inserts(recorder: &Recorder, expected: &[&str]) {
     assert_eq!(inserts(), expected);
 }
 
-async fn published(client: &Client) -> Result<Vec<String>> {
+pub(crate) async fn published(client: &Client) -> Result<Vec<String>> {
     let rows = client.query("select prrelid::regclass::text from pg_publication_rel order by 1", &[]).await?;
     Ok(rows.iter().map(|row| row.get(0)).collect())
 }
@@ -80,7 +80,7 @@ async fn unusable_identities_are_refused_before_anything_is_published_and_the_pr
     )
     .await?;
     let config =
-        || config(&server, r#"public\.(good|key"less|nothing|deferred|dropped|narrow|indexed|parent|parts|fast)"#);
+        || config(&server, r#"good,public\.key"less,nothing,deferred,dropped,narrow,indexed,parent,child,parts,fast"#);
     let said = halt(config(), &recorder).await?;
     let identity =
         |table: &str, identity: &str| format!(r#"ALTER TABLE "public"."{table}" REPLICA IDENTITY {identity}"#);
@@ -124,7 +124,7 @@ async fn doctor_finds_filters_column_lists_and_generated_keys_that_do_not_fit() 
     .await?;
     assert_says(&config(&server, "generated"), Check::Tables, Verdict::Failed, "is not in the stream").await;
     let masked = with(config(&server, "people"), &[("column.mask.with.3.chars", "public.people.secret")]);
-    assert_says(&masked, Check::Columns, Verdict::Failed, "public.staff inherits column secret").await;
+    assert_says(&masked, Check::Columns, Verdict::Warning, "public.staff inherits column secret").await;
     let masked = with(masked, &[("table.exclude.list", "public.staff")]);
     assert_says(&masked, Check::Columns, Verdict::Passed, "fit").await;
     assert_says(&masked, Check::Publication, Verdict::Warning, "also lists generated, staff").await;
@@ -185,8 +185,7 @@ async fn renamed_swapped_and_dropped_tables_keep_their_changes() -> Result<()> {
             "drop table other.a; insert into a values (5); alter table a rename to c; insert into c values (6)",
         )
         .await?;
-    let (said, recorder) = (halt(config(&server, "a"), &recorder).await?, Recorder::that_has(recorder.progress()));
-    assert!(said.contains("renamed or moved"), "{said}");
+    let recorder = Recorder::that_has(recorder.progress());
     let running = start(with(config(&server, "c"), &[("table.exclude.list", "other.a,public.b")]), &recorder);
     assert_inserts(&recorder, &["public.c:5", "public.c:6"]).await;
     Ok(running.stop().await?)
@@ -333,26 +332,43 @@ async fn auto_init_does_not_extend_another_programs_publication() -> Result<()> 
 }
 
 #[tokio::test]
-async fn a_running_connector_stops_when_a_captured_table_can_no_longer_be_followed() -> Result<()> {
-    let (server, client, _) = database("select").await?;
-    for (change, expected) in [
-        ("alter publication pillion_tables drop table b", "public.b is not in publication"),
-        ("alter publication pillion_tables set (publish = 'insert, update')", "does not publish deletes"),
-        ("alter table b replica identity nothing", "REPLICA IDENTITY DEFAULT"),
-        ("alter table b rename column secret to plain", "plain"),
-    ] {
+async fn a_running_connector_stops_when_an_operation_leaves_the_publication() -> Result<()> {
+    let (server, client, recorder) = database("create table a (id int primary key)").await?;
+    let running = start(config(&server, "a"), &recorder);
+    running.until_streaming().await;
+    client.batch_execute("alter publication pillion_tables set (publish = 'insert, update')").await?;
+    let said = running.halted().await?;
+    assert!(said.contains("does not publish deletes"), "{said}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn generated_columns_are_published_where_postgres_sends_them_and_otherwise_reported() -> Result<()> {
+    for version in [15, 18] {
+        let (server, recorder) = (Server::start_version(version, &[]).await?, Recorder::default());
+        let client = server.connect().await?;
         client
-            .batch_execute("create table a (id int primary key); create table b (id int primary key, secret text)")
+            .batch_execute(
+                "create table a (id int primary key, gross int generated always as (id * 2) stored);
+                insert into a values (1); create publication other for table a",
+            )
             .await?;
-        let config = with(config(&server, "a,b"), &[("column.mask.with.3.chars", "public.b.secret")]);
-        let running = start(config, &Recorder::default());
-        running.until_streaming().await;
-        client.batch_execute(&format!("{change}; insert into a values (1)")).await?;
-        let said = running.halted().await?;
-        assert!(said.contains(expected), "{said}");
-        until_true(&client, "select not active from pg_replication_slots").await?;
-        client.batch_execute("select pg_drop_replication_slot('pillion_tables')").await?;
-        client.batch_execute("drop publication pillion_tables; drop table a, b").await?;
+        let own = with(config(&server, "a"), &[("snapshot.mode", "initial")]);
+        let running = start(own.clone(), &recorder);
+        until("the snapshot", || !recorder.events().is_empty()).await;
+        client.batch_execute("insert into a values (2)").await?;
+        assert_inserts(&recorder, &["public.a:2"]).await;
+        running.stop().await?;
+        let value =
+            |event: &pillion_cdc::router::OutboxEvent| serde_json::from_slice::<Value>(event.value.as_ref().unwrap());
+        let gross: Vec<_> =
+            recorder.events().iter().map(|event| value(event).unwrap()["after"]["gross"].as_i64()).collect();
+        assert_eq!(gross, [2, 4].map(|gross| (version == 18).then_some(gross)));
+        let verdict = if version == 18 { Verdict::Passed } else { Verdict::Warning };
+        assert_says(&own, Check::Columns, verdict, if version == 18 { "fit" } else { "(gross)" }).await;
+        let other = with(own, &[("publication.name", "other")]);
+        init(&other).await?;
+        assert_says(&other, Check::Columns, Verdict::Warning, "(gross)").await;
     }
     Ok(())
 }

@@ -74,6 +74,12 @@ impl Setup {
         Ok(events.iter().map(summary).collect())
     }
 
+    /// Waits until the connector has passed everything that is committed.
+    async fn until_passed(&self) -> Result<()> {
+        let lsn: String = self.client.query_one("select pg_current_wal_lsn()::text", &[]).await?.get(0);
+        until_true(&self.client, &format!("select confirmed_flush_lsn >= '{lsn}' from pg_replication_slots")).await
+    }
+
     /// The values of one topic, by the end of its name.
     fn values(&self, topic: &str) -> Vec<Value> {
         self.recorder
@@ -364,17 +370,22 @@ async fn no_record_of_a_refused_change_is_published_and_refused_snapshot_rows_ar
 }
 
 #[tokio::test]
-async fn a_compacted_topic_and_the_progress_of_an_outbox_are_refused_at_start() -> Result<()> {
+async fn a_compacted_topic_leaves_its_table_out_and_the_progress_of_an_outbox_is_refused() -> Result<()> {
     let tables = format!("{ITEMS}; create table logs (line text); alter table logs replica identity full");
     let setup = Setup::new(&tables, Rules { is_compacted: true, ..Rules::default() }).await?;
     setup.finish(setup.start(&[]).await, 1).await?;
-    for (setting, fix) in [
-        (("skipped.operations", "none"), "add t to skipped.operations"),
-        (("table.include.list", "public.logs"), "message.key.columns"),
+    let logs = ("table.include.list", "public.logs");
+    for (setting, table, fix) in [
+        (("skipped.operations", "none"), "public.items", "add t to skipped.operations"),
+        (logs, "public.logs", "message.key.columns"),
     ] {
-        let error = halt(setup.config(&[setting]), &setup.recorder).await?;
-        assert!(error.contains("is compacted") && error.contains(fix), "{error}");
+        let running = setup.start(&[setting]).await;
+        running.until_left_out(table, fix).await;
+        running.stop().await?;
     }
+    let without_progress = Recorder::with(Rules { is_compacted: true, ..Rules::default() });
+    let error = halt(setup.config(&[logs, ("adopt.slot", "true")]), &without_progress).await?;
+    assert!(error.contains("is compacted"), "{error}");
     let progress = setup.recorder.progress().unwrap();
     let error = halt(setup.config(&[]), &Recorder::that_has(Some(Progress { snapshot: None, ..progress }))).await?;
     assert!(error.contains("belongs to a connector with capture=outbox"), "{error}");
@@ -484,16 +495,15 @@ async fn a_hidden_column_that_is_renamed_stays_hidden_after_a_restart() -> Resul
         setup.finish(setup.start(&hidden).await, 1).await?;
         let running = if is_renamed_while_running { Some(setup.start(&hidden).await) } else { None };
         setup.run(&["alter table items rename secret to note", "insert into items values (2, 'clear text')"]).await?;
-        if let Some(running) = running {
-            until("the connector to stop", || running.task.is_finished()).await;
-        }
         // Each start has a new configuration, as a new process has.
-        for _ in 0..2 {
-            let error = halt(setup.config(&hidden), &setup.recorder).await?;
-            assert!(error.contains("public.items.note is neither masked nor excluded"), "{error}");
+        for running in [running, None] {
+            let running = running.unwrap_or_else(|| start(setup.config(&hidden), &setup.recorder));
+            running.until_left_out("public.items", "public.items.note is neither masked nor excluded").await;
+            setup.until_passed().await?;
+            running.stop().await?;
         }
         let records = setup.finish(setup.start(&[(option, ".*(secret|note)")]).await, 3).await?;
-        assert_eq!(records, ["items c 1", "items c 2", "items c 3"]);
+        assert_eq!(records, ["items c 1", "items c 3"]);
         assert!(!json!(setup.values("items")).to_string().contains("clear text"));
     }
     Ok(())
@@ -528,9 +538,15 @@ async fn a_detached_partition_keeps_its_masked_columns_hidden() -> Result<()> {
     let running = setup.start(&masked("public.items.note")).await;
     until("the snapshot", || !setup.values("items").is_empty()).await;
     setup.run(&["alter table items detach partition items_2", "insert into items values (1, 'a')"]).await?;
-    for error in [running.halted().await?, halt(setup.config(&masked("public.items.note")), &setup.recorder).await?] {
-        assert!(error.contains("public.items_2.note is neither masked nor excluded"), "{error}");
-    }
+    let reason = "public.items_2.note is neither masked nor excluded";
+    running.until_left_out("public.items_2", reason).await;
+    running.stop().await?;
+    // A table that the list names does not count as a copy, so only the stored progress reveals it.
+    let mut named = masked("public.items.note");
+    named[0].1 = "public.items,public.items_2";
+    let running = setup.start(&named).await;
+    running.until_left_out("public.items_2", reason).await;
+    running.stop().await?;
     let running = setup.start(&masked("public.items(_2)?.note")).await;
     until("the detached table's snapshot", || !setup.values("items_2").is_empty()).await;
     running.stop().await?;

@@ -15,6 +15,7 @@ mod findings;
 mod harmless;
 mod hierarchies;
 mod interrupted_setup;
+mod left_out;
 mod no_silent_loss;
 mod oversized;
 mod polling;
@@ -39,7 +40,7 @@ mod tls;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
-use pillion_cdc::{Connector, ConnectorConfig, ConnectorError, Lsn, Status};
+use pillion_cdc::{Connector, ConnectorConfig, ConnectorError, Lsn, StaleState, Status};
 use pillion_test_postgres::Server;
 use recorder::Recorder;
 use tokio::task::JoinHandle;
@@ -70,6 +71,18 @@ impl Running {
     /// Waits until the slot is this connector's: from then on, rows are captured.
     async fn until_streaming(&self) {
         until("streaming", || self.status.snapshot().sessions > 0).await;
+    }
+
+    /// The reason for which the status shows a table as left out.
+    fn left_out(&self, table: &str) -> Option<String> {
+        let stale = self.status.tables().find(|status| status.table.to_string() == table)?.stale?;
+        (stale.state == StaleState::LeftOut).then_some(stale.reason)
+    }
+
+    async fn until_left_out(&self, table: &str, expected: &str) {
+        until(&format!("{table} to be left out"), || self.task.is_finished() || self.left_out(table).is_some()).await;
+        let reason = self.left_out(table).unwrap_or_else(|| format!("{:?}", self.status.snapshot().last_error));
+        assert!(!self.task.is_finished() && reason.contains(expected), "{table}: {reason}");
     }
 
     async fn halted(self) -> Result<String> {

@@ -108,7 +108,7 @@ async fn changes_are_published_in_avro_and_a_new_column_registers_a_new_version(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_unavailable_registry_is_waited_for_and_an_incompatible_schema_stops_without_loss() -> Result<()> {
+async fn an_unavailable_registry_is_waited_for_and_an_incompatible_schema_leaves_its_table_out() -> Result<()> {
     let scene = Scene::start("size int").await?;
     let capture = scene.capture(&[])?;
     assert_eq!(scene.next_change(&capture).await?, json!(["r", { "id": 1, "size": null }]));
@@ -122,14 +122,16 @@ async fn an_unavailable_registry_is_waited_for_and_an_incompatible_schema_stops_
     assert_eq!(scene.next_change(&capture).await?, json!(["c", { "id": 3, "size": 30, "note": null }]));
 
     scene.client.batch_execute("ALTER TABLE items ALTER size TYPE text; INSERT INTO items VALUES (4, 'large')").await?;
-    let log = failure(capture).await?;
+    capture.log_with("the table is left out").await?;
+    let log = capture.log();
     assert!(
         log.contains(&format!("incompatible with subject {VALUES}")) && log.contains("compatibility level"),
         "{log}"
     );
     scene.registry.state().accepts_any_schema = true;
-    let capture = scene.capture(&[])?;
-    assert_eq!(scene.next_change(&capture).await?, json!(["c", { "id": 4, "size": "large", "note": null }]));
+    for (id, size) in [(1, None), (2, Some("20")), (3, Some("30")), (4, Some("large"))] {
+        assert_eq!(scene.next_change(&capture).await?, json!(["r", { "id": id, "size": size, "note": null }]));
+    }
     Ok(())
 }
 

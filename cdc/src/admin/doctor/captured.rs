@@ -4,7 +4,7 @@ use pillion_client::{Client as KafkaClient, ConfigResource, ErrorCode};
 use pillion_trace_context::causes;
 
 use super::{Finding, Found, Verdict, broker};
-use crate::catalog::TableSet;
+use crate::catalog::{TableSet, is_named};
 use crate::config::ConnectorConfig;
 use crate::postgres::quoting::array;
 use crate::postgres::{Client, Control, ControlError};
@@ -21,10 +21,15 @@ impl Found {
         let tables = captured::load(client, config).await?;
         let mut problems = captured::check(client, config, &tables).await?;
         problems.extend(captured::slot(client, &config.slot).await?.map(|(_, problem)| problem));
+        let is_first_start = captured::is_first_start(client, config).await?;
         for problem in problems {
-            // The connector accepts an entry whose column was dropped, which only its progress shows.
-            let is_undecided = problem.scope == captured::Scope::UnusedEntry;
-            self.of(problem.check, if is_undecided { Verdict::Warning } else { Verdict::Failed }, problem.message);
+            match problem.left_out() {
+                _ if problem.is_fatal(is_first_start) => self.of(problem.check, Verdict::Failed, problem.message),
+                Some(_) => {
+                    self.of(problem.check, Verdict::Warning, format!("a table is left out: {}", problem.message))
+                }
+                None => self.of(problem.check, Verdict::Warning, problem.message),
+            }
         }
         let names: Vec<String> = tables.catalog.tables.iter().map(|table| table.name().to_string()).collect();
         let owner = if setup::may_extend(&tables) { "" } else { "; --auto-init adds no tables to it" };
@@ -81,8 +86,11 @@ async fn unselected(
 
 /// Checks the topics that the connector writes to, and the schema registry.
 pub(super) async fn destinations(client: &KafkaClient, config: &ConnectorConfig) -> Vec<Finding> {
-    let loading = async { captured::load(Control::connect(&config.postgres).await?.client(), config).await };
-    let Ok(Ok(tables)) = tokio::time::timeout(broker::TIMEOUT, loading).await else {
+    let loading = async {
+        let control = Control::connect(&config.postgres).await?;
+        tokio::try_join!(captured::load(control.client(), config), captured::is_first_start(control.client(), config))
+    };
+    let Ok(Ok((tables, is_first_start))) = tokio::time::timeout(broker::TIMEOUT, loading).await else {
         let message = "the topics are unknown, because the database cannot be queried".to_owned();
         return vec![Finding { check: Check::Topics, verdict: Verdict::Skipped, message }];
     };
@@ -94,7 +102,9 @@ pub(super) async fn destinations(client: &KafkaClient, config: &ConnectorConfig)
             true => Some("its table has no key. Name one in message.key.columns"),
             false => options.publishes_truncates().then_some("truncate events have none. Add t to skipped.operations"),
         };
-        topics.push((options.topic(tables.name(table)), keyless));
+        let is_refused = is_first_start && is_named(&config.tables, table.name());
+        let verdict = if is_refused { Verdict::Failed } else { Verdict::Warning };
+        topics.push((options.topic(tables.name(table)), keyless.map(|reason| (reason, verdict))));
     }
     let subject = topics.first().map(|(topic, _)| format!("{topic}-value"));
     topics.extend(options.has_transaction_metadata().then(|| (options.transaction_topic(), None)));
@@ -120,7 +130,7 @@ async fn check_topic(
     client: &KafkaClient,
     config: &ConnectorConfig,
     topic: &str,
-    keyless: Option<&str>,
+    keyless: Option<(&str, Verdict)>,
 ) -> Option<Finding> {
     let (admin, is_compacting) =
         (client.admin(), |name: &str, value: &str| name == "cleanup.policy" && value.contains("compact"));
@@ -141,10 +151,11 @@ async fn check_topic(
             _ => config.topic_creation.of(topic).configs.iter().any(|(name, value)| is_compacting(name, value)),
         },
     };
-    keyless.filter(|_| is_compacted).map(|reason| {
-        failed(format!(
+    keyless.filter(|_| is_compacted).map(|(reason, verdict)| {
+        let message = format!(
             "topic {topic} is compacted and refuses records without a key, but {reason}, or use cleanup.policy=delete"
-        ))
+        );
+        Finding { check: Check::Topics, verdict, message }
     })
 }
 

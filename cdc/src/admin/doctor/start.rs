@@ -9,7 +9,7 @@ use crate::connector::start::{choices, same_capture, start_lsn, start_position};
 use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::server::connect;
 use crate::postgres::{Control, ControlError, Lsn, ServerIdentity, SlotPosition, ask};
-use crate::preflight::{Check, creation_note};
+use crate::preflight::{Check, captured, creation_note};
 use crate::publish::inspection;
 use crate::source::polling::{self, Options, identity};
 use crate::source::snapshot::{self, of_stopped};
@@ -59,6 +59,13 @@ async fn rehearse(config: &ConnectorConfig) -> Result<(), ReplicationError> {
     })?;
     if let Some(position) = config.slot_start_lsn.filter(|_| progress.commit_lsn == Lsn::ZERO) {
         start_lsn(position, &server).map_err(|error| ReplicationError::Halted(error.to_string()))?;
+    }
+    if config.capture.is_enabled() && progress.table_state().is_none_or(str::is_empty) {
+        let tables = captured::load(control.client(), config).await.map_err(of_control)?;
+        let problems = captured::check(control.client(), config, &tables).await.map_err(of_control)?;
+        if let Some(problem) = problems.into_iter().find(|problem| problem.is_fatal(true)) {
+            return Err(ReplicationError::Halted(problem.message));
+        }
     }
     let options = Options { choices: choices(config), has_predecessor, ..Options::new(config) };
     match &progress.snapshot {

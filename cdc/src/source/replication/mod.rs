@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::{Mutex, watch};
 
 use super::{ReplicationError, ReplicationSource, Resume, of_control};
-use crate::catalog::{CapturedTables, Tracker};
+use crate::catalog::{Selection, Tracker};
 use crate::config::ConnectorConfig;
 use crate::postgres::server::{identify, in_time};
 use crate::postgres::walsender::{Decoding, WalStream, Walsender};
@@ -20,6 +20,7 @@ use crate::preflight::{self, Check, CheckFailure};
 use crate::setup;
 pub(crate) use session::PostgresSession;
 use table_watch::TableWatch;
+pub(crate) use table_watch::not_ready;
 use watchdog::{Monitor, SourceState, Watchdog, message_lock};
 
 /// The logger name by which operators filter this module's log lines.
@@ -88,7 +89,7 @@ impl ReplicationSource for PostgresSource {
 impl PostgresSource {
     pub(crate) fn new(config: &ConnectorConfig) -> PostgresSource {
         let tracker = Mutex::new(Tracker::new(&config.tables));
-        let (list, captured) = watch::channel(CapturedTables::default());
+        let (list, captured) = watch::channel(Selection::default());
         let tables = config.capture.is_enabled().then(|| Mutex::new(TableWatch::new(config, list)));
         let shared = Arc::new(SourceState { tracker, tables, captured, synchronous: parking_lot::Mutex::default() });
         PostgresSource { config: Arc::new(config.clone()), has_opened: false, shared, charset: None }

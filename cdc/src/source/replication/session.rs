@@ -6,7 +6,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::watchdog::Watchdog;
-use crate::catalog::{Candidate, CapturedTables, Lookup, Membership, RelationQuery};
+use crate::catalog::{Candidate, Lookup, Membership, RelationQuery, Selection};
 use crate::postgres::pgoutput::Message;
 use crate::postgres::walsender::{StreamControl, WalStream};
 use crate::postgres::{Lsn, PostgresUrl};
@@ -87,7 +87,7 @@ impl ReplicationSession for PostgresSession {
         self.watchdog.look_up(relation).await
     }
 
-    fn captured_tables(&self) -> watch::Receiver<CapturedTables> {
+    fn captured_tables(&self) -> watch::Receiver<Selection> {
         self.watchdog.captured_tables()
     }
 

@@ -1,9 +1,9 @@
 //! Checks a table connector's tables before each session and whenever the catalogs change, and publishes new ones.
 //!
-//! At the first start every problem is fatal. Later, a problem is fatal only if it affects the whole connector or a table
-//! that it has captured: creating an unsuitable table that happens to match the list must not stop the others.
+//! A table that cannot be captured is left out of the list until it can be. Only a problem of the whole connector ends a
+//! session.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use pillion_trace_context::causes;
@@ -12,29 +12,31 @@ use tokio::time::Instant;
 use tokio_postgres::error::SqlState;
 
 use super::LOG_TARGET;
-use crate::catalog::{CapturedTables, Lookup, RelationQuery, TableTracker};
+use crate::catalog::{CapturedTable, Lookup, RelationQuery, Selection, TableTracker, is_named};
 use crate::config::ConnectorConfig;
 use crate::postgres::{Control, ControlError, TableName};
 use crate::preflight::CheckFailure;
 use crate::preflight::captured::{self, Problem, Scope};
-use crate::setup;
+use crate::setup::{self, Plan};
 use crate::source::{ReplicationError, of_control};
 
-/// The longest that one check spends on adding tables to the publication.
+/// The longest time that is spent on adding tables to the publication, before a session and in one check during it.
+const PREPARE_TIME_MAX: Duration = Duration::from_secs(60);
 const PUBLISH_TIME_MAX: Duration = Duration::from_secs(2);
 /// The most problems in one error. Doctor lists all.
 const LISTED_MAX: usize = 20;
+/// The most unsuitable tables that are remembered. Beyond it, the oldest dropped ones are forgotten.
+const UNSUITABLE_MAX: usize = 20_000;
 
 /// The tables of a connector, across its sessions.
 pub(super) struct TableWatch {
     tracker: TableTracker,
-    list: watch::Sender<CapturedTables>,
-    /// The names of the current tables that have passed every check; `None` until the first start has succeeded.
-    established: Option<BTreeSet<TableName>>,
-    /// Tables that have been in the publication. One that leaves it has missed changes, and is not added again.
-    published: BTreeSet<u32>,
-    /// Tables that `auto.init` has yet to add, because they were locked.
-    pending: BTreeSet<u32>,
+    selection: watch::Sender<Selection>,
+    has_started: bool,
+    /// The tables whose changes are ignored, by OID. A dropped one stays, because the stream may still have its changes.
+    unsuitable: BTreeMap<u32, TableName>,
+    /// Whether `auto.init` has yet to add tables, because they were locked or its time ran out.
+    has_pending: bool,
     /// Whether the tracker has read tables that have not passed the checks.
     is_unchecked: bool,
     /// The warnings of the last check, so that each is logged once.
@@ -42,10 +44,10 @@ pub(super) struct TableWatch {
 }
 
 impl TableWatch {
-    pub(super) fn new(config: &ConnectorConfig, list: watch::Sender<CapturedTables>) -> TableWatch {
-        let (established, published, pending, warnings) = Default::default();
+    pub(super) fn new(config: &ConnectorConfig, selection: watch::Sender<Selection>) -> TableWatch {
+        let (has_started, unsuitable, has_pending, warnings) = Default::default();
         let tracker = captured::tracker(config);
-        TableWatch { tracker, list, established, published, pending, is_unchecked: true, warnings }
+        TableWatch { tracker, selection, has_started, unsuitable, has_pending, is_unchecked: true, warnings }
     }
 
     /// Prepares a session. `may_create` allows it to create the publication and the slot. Returns the slot's failure if
@@ -57,44 +59,57 @@ impl TableWatch {
         may_create: bool,
     ) -> Result<Option<CheckFailure>, ReplicationError> {
         let client = control.client();
-        if may_create && self.established.is_none() {
+        if may_create && !self.has_started {
             self.auto_init(control, config).await?;
         }
-        let slot = captured::slot(client, &config.slot).await.map_err(of_control)?;
-        if let Some((failure @ CheckFailure::SlotSynced { .. }, _)) = slot {
-            return Ok(Some(failure));
+        match captured::slot(client, &config.slot).await.map_err(of_control)? {
+            Some((failure @ CheckFailure::SlotSynced { .. }, _)) => return Ok(Some(failure)),
+            Some((_, slot)) => {
+                let is_first_start = slot.scope == Scope::Missing && !self.has_started;
+                let mut problems = self.reload(control, config).await.map_err(of_control)?;
+                problems.push(slot);
+                return Err(not_ready(&fatal(&problems, is_first_start)));
+            }
+            None => {}
         }
-        let mut problems = self.review(control, config).await.map_err(of_control)?;
-        problems.extend(slot.map(|(_, problem)| problem.message));
+        let problems = self.review(control, config, PREPARE_TIME_MAX).await.map_err(of_control)?;
         if !problems.is_empty() {
             return Err(not_ready(&problems));
         }
-        if self.established.is_none() {
+        if !self.has_started {
             for warning in captured::warnings(client, config, self.tracker.tables()).await.map_err(of_control)? {
                 tracing::warn!(target: LOG_TARGET, "{warning}");
             }
-            self.established = Some(self.list.borrow().iter().map(|table| table.name.clone()).collect());
+            self.has_started = true;
         }
         Ok(None)
     }
 
-    /// Changes nothing if a table is refused, or if that could hide changes which the slot has missed.
+    /// Creates the publication and the slot, and publishes the named tables. Other tables are added by
+    /// [`review`](Self::review), where a failure leaves only that table out. Changes nothing if a table is refused, or if
+    /// that could hide changes which the slot has missed.
     async fn auto_init(&mut self, control: &Control, config: &ConnectorConfig) -> Result<(), ReplicationError> {
         let tables = self.tracker.reload(control.client()).await.map_err(of_control)?;
-        let found = setup::inspect_capture(control, config, tables, None).await.map_err(of_control)?;
         let slot = captured::slot(control.client(), &config.slot).await.map_err(of_control)?;
-        let has_slot = slot.is_none_or(|(_, problem)| problem.scope != Scope::Missing);
-        let added: Vec<_> = tables.catalog.tables.iter().filter(|table| !table.is_published()).collect();
-        if (has_slot && tables.catalog.publication.is_none()) || (!added.is_empty() && !setup::may_extend(tables)) {
-            return Ok(());
+        let mut chosen = Vec::new();
+        match slot.map(|(_, problem)| problem.scope) {
+            None if tables.catalog.publication.is_some() => {}
+            Some(Scope::Missing) => {
+                let mut plan = Plan::new(control, config, tables).await.map_err(of_control)?;
+                plan.tables.retain(|table| !table.is_published() && is_named(&config.tables, table.name()));
+                if !plan.tables.is_empty() && !setup::may_extend(tables) {
+                    return Ok(());
+                }
+                let found = setup::inspect_capture(control, config, tables, &plan, None).await.map_err(of_control)?;
+                let problems = [found.refusals, found.problems].concat();
+                if !problems.is_empty() {
+                    return Err(not_ready(&problems));
+                }
+                chosen = plan.tables;
+            }
+            _ => return Ok(()),
         }
-        let problems = [found.refusals, found.problems].concat();
-        if !problems.is_empty() {
-            return Err(not_ready(&problems));
-        }
-        setup::create_capture(control, config, tables, None).await.map_err(of_control)?;
-        added.iter().filter(|_| has_slot).for_each(|table| log_added(config, table.name()));
-        Ok(())
+        setup::create_capture(control, config, tables, &chosen, None).await.map_err(of_control)
     }
 
     /// The periodic check, which is one query while the catalogs stay the same. Returns why the session has to end.
@@ -103,10 +118,10 @@ impl TableWatch {
         control: &Control,
         config: &ConnectorConfig,
     ) -> Result<Option<String>, ControlError> {
-        if !self.is_unchecked && self.pending.is_empty() && !self.tracker.is_stale(control.client()).await? {
+        if !self.is_unchecked && !self.has_pending && !self.tracker.is_stale(control.client()).await? {
             return Ok(None);
         }
-        Ok(self.review(control, config).await?.into_iter().next())
+        Ok(self.review(control, config, PUBLISH_TIME_MAX).await?.into_iter().next())
     }
 
     /// Looks a relation up, after checking any change of the tables that preceded it. The inner error ends the session.
@@ -117,99 +132,132 @@ impl TableWatch {
         relation: &RelationQuery,
     ) -> Result<Result<Lookup, String>, ControlError> {
         if (self.tracker.is_stale_for(control.client(), relation).await? || self.is_unchecked)
-            && let Some(problem) = self.review(control, config).await?.into_iter().next()
+            && let Some(problem) = self.review(control, config, PUBLISH_TIME_MAX).await?.into_iter().next()
         {
             return Ok(Err(problem));
         }
-        self.tracker.look_up(control.client(), relation).await.map(Ok)
+        let lookup = self.tracker.look_up(control.client(), relation).await?;
+        if let Lookup::Captured { name, details, .. } = &lookup
+            && let Some(unsuitable) = self.unsuitable.get(&details.oid)
+        {
+            // After a swap, the retired table's changes from before it belong to the table that has its name now.
+            let is_before_swap =
+                name != unsuitable && self.selection.borrow().captured.iter().any(|table| table.name == *name);
+            if !is_before_swap {
+                return Ok(Ok(Lookup::NotCaptured));
+            }
+        }
+        Ok(Ok(lookup))
     }
 
-    /// Reads and checks the tables, and returns the fatal problems. If there are none, it updates the list.
-    async fn review(&mut self, control: &Control, config: &ConnectorConfig) -> Result<Vec<String>, ControlError> {
-        self.is_unchecked = true;
+    /// Reads and checks the tables, and returns the fatal problems. If there are none, it updates the selection.
+    async fn review(
+        &mut self,
+        control: &Control,
+        config: &ConnectorConfig,
+        time_max: Duration,
+    ) -> Result<Vec<String>, ControlError> {
         let mut problems = self.reload(control, config).await?;
-        let is_adding = config.auto_init && self.established.is_some() && setup::may_extend(self.tracker.tables());
-        let mut warnings = BTreeSet::new();
-        self.pending.clear();
-        let has_added = is_adding && self.add_tables(control, config, &problems, &mut warnings).await?;
-        // The catalogs are read in several statements, so a problem counts only if it is seen twice.
-        if has_added || problems.iter().any(|problem| self.is_fatal(problem)) {
+        let is_adding =
+            config.auto_init && setup::may_extend(self.tracker.tables()) && fatal(&problems, false).is_empty();
+        let (mut failures, deadline) = (BTreeMap::new(), Instant::now() + time_max);
+        self.has_pending = false;
+        let has_added = is_adding && self.add_tables(control, config, &problems, deadline, &mut failures).await?;
+        // The catalogs are read in several statements, so a problem of a captured table counts only if it is seen twice.
+        let listed: BTreeSet<u32> = self.selection.borrow().captured.iter().map(|table| table.details.oid).collect();
+        let is_new =
+            |problem: &Problem| problem.is_fatal(false) || problem.left_out().is_some_and(|oid| listed.contains(&oid));
+        if has_added || problems.iter().any(is_new) {
             problems = self.reload(control, config).await?;
         }
-        problems.retain(|problem| !matches!(problem.scope, Scope::Unpublished(oid) if self.pending.contains(&oid)));
-        if problems.iter().any(|problem| self.is_fatal(problem)) {
-            return Ok(problems
-                .into_iter()
-                .filter(|problem| self.is_fatal(problem))
-                .map(|problem| problem.message)
-                .collect());
+        for problem in &mut problems {
+            if let Scope::Unpublished(oid) = problem.scope
+                && let Some(failure) = failures.remove(&oid)
+            {
+                problem.message = failure;
+            }
         }
-        let (tables, list) = (self.tracker.tables(), captured::list(config, self.tracker.tables()));
-        let is_refused = |oid| problems.iter().any(|problem| problem.scope == Scope::Table(oid));
-        if let Some(established) = &mut self.established {
-            established.retain(|name| tables.catalog.tables.iter().any(|table| tables.name(table) == name));
-            established
-                .extend(list.iter().filter(|table| !is_refused(table.details.oid)).map(|table| table.name.clone()));
+        let fatal = fatal(&problems, false);
+        if fatal.is_empty() {
+            self.select(config, problems);
+            self.is_unchecked = false;
         }
-        self.published = list.iter().map(|table| table.details.oid).collect();
-        self.list.send_if_modified(|current| std::mem::replace(current, list) != *current);
-        warnings.extend(problems.into_iter().map(|problem| problem.message));
-        for warning in warnings.difference(&self.warnings) {
-            tracing::warn!(target: LOG_TARGET, "{warning}");
-        }
-        (self.warnings, self.is_unchecked) = (warnings, false);
-        Ok(Vec::new())
+        Ok(fatal)
     }
 
     async fn reload(&mut self, control: &Control, config: &ConnectorConfig) -> Result<Vec<Problem>, ControlError> {
+        self.is_unchecked = true;
         captured::check(control.client(), config, self.tracker.reload(control.client()).await?).await
     }
 
-    fn is_fatal(&self, problem: &Problem) -> bool {
-        let (Some(established), tables) = (&self.established, self.tracker.tables()) else {
-            return problem.scope != Scope::UnusedEntry;
-        };
-        match problem.scope {
-            Scope::Connector | Scope::Missing => true,
-            Scope::Table(oid) | Scope::Unpublished(oid) => {
-                tables.table(oid).is_some_and(|table| established.contains(tables.name(table)))
-            }
-            Scope::Start | Scope::UnusedEntry => false,
+    /// Divides the tables into those that are captured and those that are left out, and logs the other problems.
+    fn select(&mut self, config: &ConnectorConfig, problems: Vec<Problem>) {
+        let (tables, first_start_refusals) = (self.tracker.tables(), fatal(&problems, true));
+        for table in &tables.catalog.tables {
+            self.unsuitable.remove(&table.root().oid);
         }
+        while self.unsuitable.len() > UNSUITABLE_MAX {
+            self.unsuitable.pop_first();
+        }
+        let (mut left_out, mut warnings) = (BTreeMap::new(), BTreeSet::new());
+        for problem in problems {
+            let Some(name) = problem.left_out().and_then(|oid| tables.table(oid)).map(|table| tables.name(table))
+            else {
+                warnings.insert(problem.message);
+                continue;
+            };
+            if let Scope::Table(oid) = problem.scope {
+                self.unsuitable.insert(oid, name.clone());
+            }
+            left_out.entry(name.clone()).or_insert(problem.message);
+        }
+        // A named table that was renamed or dropped has a topic that is no longer updated.
+        let is_kept = |entry: &TableName| tables.catalog.tables.iter().any(|table| tables.name(table) == entry);
+        for entry in tables.catalog.unmatched.iter().filter(|entry| !entry.is_pattern() && !is_kept(entry)) {
+            left_out.extend(warnings.take(&captured::unmatched(entry)).map(|reason| (entry.clone(), reason)));
+        }
+        for warning in warnings.difference(&self.warnings) {
+            tracing::warn!(target: LOG_TARGET, "{warning}");
+        }
+        self.warnings = warnings;
+        let mut captured = captured::list(config, tables);
+        let is_suitable = |table: &&CapturedTable| !self.unsuitable.contains_key(&table.details.oid);
+        if !captured.iter().all(|table| is_suitable(&table)) {
+            captured = captured.iter().filter(is_suitable).cloned().collect();
+        }
+        let selection = Selection { captured, left_out, first_start_refusals };
+        self.selection.send_if_modified(|current| std::mem::replace(current, selection) != *current);
     }
 
-    /// Adds the new tables that have no other problem to the publication. Returns whether it has added any.
+    /// Adds the tables that have no other problem to the publication. Returns whether it has added any.
     async fn add_tables(
         &mut self,
         control: &Control,
         config: &ConnectorConfig,
         problems: &[Problem],
-        warnings: &mut BTreeSet<String>,
+        deadline: Instant,
+        failures: &mut BTreeMap<u32, String>,
     ) -> Result<bool, ControlError> {
-        let has = |scope| problems.iter().any(|problem| problem.scope == scope);
-        let (deadline, mut has_added) = (Instant::now() + PUBLISH_TIME_MAX, false);
-        for table in &self.tracker.tables().catalog.tables {
-            let oid = table.root().oid;
-            let is_refused = has(Scope::Connector) || self.published.contains(&oid);
-            if is_refused || !has(Scope::Unpublished(oid)) {
-                continue;
-            }
+        let (publication, mut has_added) = (&config.publication, false);
+        let unpublished = problems.iter().filter(|problem| problem.is_fixed_by_setup()).filter_map(Problem::left_out);
+        for table in unpublished.filter_map(|oid| self.tracker.tables().table(oid)) {
             if Instant::now() >= deadline {
-                self.pending.insert(oid);
-                continue;
+                self.has_pending = true;
+                break;
             }
-            match setup::publish_table(control, &config.publication, table).await {
+            match setup::publish_table(control, publication, table).await {
                 Ok(()) => {
                     has_added = true;
-                    log_added(config, table.name());
+                    log_added(config, table.name(), self.has_started);
                 }
                 Err(error) if error.is_retryable() => return Err(error),
                 Err(error) => {
-                    if matches!(&error, ControlError::Query(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE))
-                    {
-                        self.pending.insert(oid);
-                    }
-                    warnings.insert(format!("table {} could not be published: {}", table.name(), causes::text(&error)));
+                    self.has_pending |= matches!(&error, ControlError::Query(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE));
+                    let (name, cause) = (table.name(), causes::text(&error));
+                    failures.insert(
+                        table.root().oid,
+                        format!("table {name} could not be added to publication {publication}: {cause}"),
+                    );
                 }
             }
         }
@@ -217,19 +265,24 @@ impl TableWatch {
     }
 }
 
-fn log_added(config: &ConnectorConfig, table: &TableName) {
+fn log_added(config: &ConnectorConfig, table: &TableName, is_running: bool) {
     let publication = &config.publication;
-    match config.capture.snapshot.reads_tables() {
+    match is_running && !config.capture.snapshot.reads_tables() {
         true => {
-            tracing::warn!(target: LOG_TARGET, %table, publication, "the table was added to the publication; its earlier changes are not in the stream, and a snapshot publishes its rows")
+            tracing::warn!(target: LOG_TARGET, %table, publication, "the table was added to the publication; its earlier changes are not in the stream. Run `pillion cdc snapshot` to publish its rows")
         }
         false => {
-            tracing::warn!(target: LOG_TARGET, %table, publication, "the table was added to the publication; its earlier changes are not in the stream. Run `pillion cdc snapshot` to publish its rows")
+            tracing::info!(target: LOG_TARGET, %table, publication, "the table was added to the publication; its earlier changes are not in the stream")
         }
     }
 }
 
-fn not_ready(problems: &[String]) -> ReplicationError {
+fn fatal(problems: &[Problem], is_first_start: bool) -> Vec<String> {
+    problems.iter().filter(|problem| problem.is_fatal(is_first_start)).map(|problem| problem.message.clone()).collect()
+}
+
+/// The error of a connector that is refused for these reasons.
+pub(crate) fn not_ready(problems: &[String]) -> ReplicationError {
     let mut list: String = problems.iter().take(LISTED_MAX).map(|problem| format!("\n  - {problem}")).collect();
     if problems.len() > LISTED_MAX {
         list += &format!("\n  - {} more, which `pillion doctor` lists", problems.len() - LISTED_MAX);

@@ -18,7 +18,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use super::LOG_TARGET;
 use super::table_watch::TableWatch;
-use crate::catalog::{Candidate, CapturedTables, Lookup, Membership, RelationQuery, Tracker};
+use crate::catalog::{Candidate, Lookup, Membership, RelationQuery, Selection, Tracker};
 use crate::config::ConnectorConfig;
 use crate::postgres::quoting::literal;
 use crate::postgres::walsender::StreamControl;
@@ -41,7 +41,7 @@ pub(super) struct SourceState {
     pub(super) tracker: Mutex<Tracker>,
     /// With `capture=tables`, this takes the place of `tracker` and keeps `captured` up to date.
     pub(super) tables: Option<Mutex<TableWatch>>,
-    pub(super) captured: watch::Receiver<CapturedTables>,
+    pub(super) captured: watch::Receiver<Selection>,
     /// How `synchronous_standby_names` matched the connector at the last check, so that it is logged once.
     pub(super) synchronous: parking_lot::Mutex<Option<preflight::Synchronous>>,
 }
@@ -100,7 +100,7 @@ impl Watchdog {
         self.request(|response| Request::LookUp(relation, response)).await
     }
 
-    pub(super) fn captured_tables(&self) -> watch::Receiver<CapturedTables> {
+    pub(super) fn captured_tables(&self) -> watch::Receiver<Selection> {
         self.shared.captured.clone()
     }
 

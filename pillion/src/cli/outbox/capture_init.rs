@@ -61,8 +61,9 @@ impl Init {
                 true => writeln!(std::io::stdout(), "{}", json!({ "sql": sql, "applied": self.apply }))?,
                 false => write!(std::io::stdout(), "{text}")?,
             }
+            let mut stderr = std::io::stderr().lock();
+            found.warnings.iter().try_for_each(|warning| writeln!(stderr, "warning: {}", escaped(warning)))?;
             if !self.apply {
-                let mut stderr = std::io::stderr().lock();
                 found.problems.iter().try_for_each(|problem| writeln!(stderr, "warning: {}", escaped(problem)))?;
                 let next = if sql.is_empty() { "Nothing is missing." } else { "Add --apply to run this SQL." };
                 writeln!(stderr, "Nothing was changed. {next}")?;

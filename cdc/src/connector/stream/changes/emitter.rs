@@ -11,6 +11,7 @@ use super::relations::Target;
 use super::reselect::Reselector;
 use super::schemas::Schemas;
 use crate::capture::{Capture, Change, Layout, Rows, Table, Transaction};
+use crate::catalog::CapturedTable;
 use crate::config::{ConnectorConfig, OnError};
 use crate::connector::error::{ConnectorError, Ended};
 use crate::connector::row::RowPosition;
@@ -152,6 +153,15 @@ impl<'a> Emitter<'a> {
         }
         target.layout = Some(layout);
         Ok(())
+    }
+
+    /// Registers the schemas that the table's records have now.
+    pub(super) async fn register<P: Publisher>(
+        &mut self,
+        table: &CapturedTable,
+        writer: &mut Writer<'_, P>,
+    ) -> Result<(), Ended> {
+        self.take_layout(&mut Target::of(table), writer).await.map(drop)
     }
 
     /// The reason for which a truncate of the relation is not published, if there is one.

@@ -3,6 +3,7 @@
 //! Every change and every transactional message takes an ordinal, captured or not, and every change moves the progress.
 //! So a position means the same whatever the options are, and a transaction can be resumed after they were edited.
 
+mod admission;
 mod emitter;
 mod heartbeat;
 mod relations;
@@ -12,21 +13,19 @@ mod schemas;
 use std::sync::Arc;
 use std::time::UNIX_EPOCH;
 
-use tokio::sync::watch;
-
 use super::reader::Reader;
 use super::writer::Writer;
-use crate::capture::{CONTEXT_PREFIX, Transaction, default_key};
-use crate::catalog::{CapturedTable, CapturedTables};
-use crate::config::ConnectorConfig;
-use crate::connector::error::{ConnectorError, Ended};
+use crate::capture::{CONTEXT_PREFIX, Transaction};
+use crate::config::{ConnectorConfig, Delivery};
+use crate::connector::error::Ended;
 use crate::connector::row::{ChangeId, RowPosition};
-use crate::postgres::Lsn;
 use crate::postgres::pgoutput::{Change, Message, Needed, TableMessage};
 use crate::postgres::walsender::OversizedChange;
+use crate::postgres::{Lsn, TableName};
 use crate::publish::Publisher;
 use crate::source::ReplicationSession;
 use crate::source::chunks::Snapshots;
+use admission::{Admission, table_problem};
 use emitter::{Emitter, Output};
 use heartbeat::Heartbeat;
 use relations::{Relations, Resolved};
@@ -38,18 +37,21 @@ const COLUMNS_MAX: usize = 1600;
 
 /// The state of a table connector during one session.
 ///
-/// Invariant: a captured change that is not published yet is sent whole, is handled as `on.error` says, or ends the stream.
+/// Invariant: a captured change that is not published yet is sent whole, is handled as `on.error` says, makes its table
+/// stale, or ends the stream.
 pub(super) struct ChangeHandler<'a> {
     config: &'a ConnectorConfig,
     relations: Relations<'a>,
     emitter: Emitter<'a>,
     snapshots: Snapshots,
     heartbeat: Heartbeat,
-    tables: watch::Receiver<CapturedTables>,
+    admission: Admission<'a>,
     /// The open transaction, unless an earlier session has published all of it.
     transaction: Option<Transaction>,
     /// The end of the previous transaction, or a position between the two.
     previous_commit: Option<Lsn>,
+    /// Whether the next change arrives without its values, so that it is not published even if its table is by then.
+    is_next_unread: bool,
 }
 
 /// A reason to act although no message has arrived.
@@ -67,27 +69,29 @@ impl<'a> ChangeHandler<'a> {
         reader: &mut Reader<impl ReplicationSession>,
         writer: &mut Writer<'_, P>,
     ) -> Result<ChangeHandler<'a>, Ended> {
-        let (url, tables) =
+        let (url, selection) =
             (reader.session().url().unwrap_or(&config.postgres).clone(), reader.session().captured_tables());
+        let is_first_start =
+            config.delivery == Delivery::ExactlyOnce && writer.sent().table_state().is_none_or(str::is_empty);
+        let mut emitter = Emitter::start(config, &url, writer).await?;
+        let admission = Admission::start(config, selection, is_first_start, &mut emitter, writer).await?;
+        let tables = admission.tables();
         let state = writer.sent().table_state().filter(|state| !state.is_empty());
-        // Only the progress tells a renamed or dropped column from one that the options never matched.
-        if let Some(error) = config.capture.check_tables(&tables.borrow()).into_iter().next() {
-            return Err(Ended::Fatal(ConnectorError::other(error)));
-        }
         // Debezium has snapshotted the tables. After the other two settings, changes may be missing from the topics.
         let is_taken_over = config.slot_start_lsn.is_some() && !config.adopt_slot && !config.accept_timeline;
-        let snapshots = Snapshots::start(config, &url, state, is_taken_over && state.is_none(), tables.clone());
+        let snapshots = Snapshots::start(config, &url, state, is_taken_over && state.is_none(), tables);
         let mut handler = ChangeHandler {
             config,
             snapshots: snapshots.map_err(Ended::Session)?,
             relations: Relations::new(config),
-            emitter: Emitter::start(config, &url, writer).await?,
+            emitter,
             heartbeat: Heartbeat::start(config),
-            tables,
+            admission,
             transaction: None,
             previous_commit: (writer.sent().commit_lsn > Lsn::ZERO).then_some(slot),
+            is_next_unread: false,
         };
-        handler.check_tables(writer).await?;
+        handler.check_tables(None, writer).await?;
         Ok(handler)
     }
 
@@ -95,7 +99,7 @@ impl<'a> ChangeHandler<'a> {
     pub(super) async fn wakeup(&mut self) -> Wakeup {
         tokio::select! {
             biased;
-            Ok(()) = self.tables.changed() => Wakeup::TablesChanged,
+            () = self.admission.due() => Wakeup::TablesChanged,
             () = self.heartbeat.due() => Wakeup::Heartbeat,
             () = self.snapshots.step() => Wakeup::Snapshots,
         }
@@ -106,7 +110,7 @@ impl<'a> ChangeHandler<'a> {
         match wakeup {
             Wakeup::Snapshots => Ok(()),
             Wakeup::Heartbeat => writer.send_metadata(self.emitter.capture().heartbeat(now_micros())).await,
-            Wakeup::TablesChanged => self.check_tables(writer).await,
+            Wakeup::TablesChanged => self.check_tables(None, writer).await,
         }
     }
 
@@ -189,6 +193,7 @@ impl<'a> ChangeHandler<'a> {
             Some(_) => self.relations.resolve(change.relation_id, reader).await?,
             None => None,
         };
+        self.is_next_unread = !matches!(resolved, Some(Resolved::Captured(_)));
         change.read(match resolved {
             Some(Resolved::Captured(target)) => {
                 self.config.capture.needed(&target.name, &target.details, &target.described.relation.columns)
@@ -205,29 +210,47 @@ impl<'a> ChangeHandler<'a> {
         reader: &mut Reader<impl ReplicationSession>,
         writer: &mut Writer<'_, P>,
     ) -> Result<(), Ended> {
-        let name = self.relations.name(relation_id)?;
+        let (name, is_unread) = (self.relations.name(relation_id)?, std::mem::take(&mut self.is_next_unread));
         let (lsn, transaction_id) = (reader.session().row_lsn(), reader.transaction_id());
         let id = name.clone().map(|table| ChangeId { command: change.command(), table, lsn });
         let (position, _) = reader.next_row(name.unwrap_or_default())?;
         let is_published = reader.is_published(&position, writer.sent(), || id.as_ref().map(ChangeId::to_bytes))?;
         let is_needed = !is_published || self.config.capture.has_transaction_metadata();
+        // A lookup may change the selection, and the tables have to be checked before their first record.
+        while is_needed && self.transaction.is_some() {
+            self.relations.resolve(relation_id, reader).await?;
+            if !self.admission.is_outdated() {
+                break;
+            }
+            Box::pin(self.check_tables(None, writer)).await?;
+        }
         let Some(transaction) = self.transaction.as_mut().filter(|_| is_needed) else { return Ok(()) };
-        let resolved = self.relations.resolve(relation_id, reader).await?;
+        let resolved = self.relations.resolve(relation_id, reader).await?.filter(|_| !is_unread);
         let mut output = Output { writer, transaction, open: reader.transaction(), position, lsn };
+        let mut outcome = Ok(());
         match resolved {
             Some(Resolved::Captured(target)) if is_published => {
-                return Box::pin(self.emitter.recount(target, &change, &mut output)).await;
+                outcome = Box::pin(self.emitter.recount(target, &change, &mut output)).await;
             }
-            _ if is_published => return Ok(()),
+            _ if is_published => {}
             Some(Resolved::Captured(target)) => {
                 let columns = &target.described.relation.columns;
                 if self.snapshots.change(&target.name, target.details.oid, columns, transaction_id, &change) {
-                    self.emitter.change(target, &mut change, &mut output).await?;
+                    outcome = self.emitter.change(target, &mut change, &mut output).await;
                 }
             }
             Some(Resolved::NotCaptured) | None => self.snapshots.not_captured(relation_id),
         }
         let position = output.position;
+        if let Err(ended) = outcome {
+            let reason = table_problem(ended)?;
+            if let Some(table) = self.relations.ignore(relation_id) {
+                Box::pin(self.skip(table, &reason, writer)).await?;
+            }
+        }
+        if is_published {
+            return Ok(());
+        }
         self.store_state(writer);
         writer.end_change(&position, id).await
     }
@@ -257,7 +280,11 @@ impl<'a> ChangeHandler<'a> {
             let position = RowPosition { table: target.name.to_string().into(), ..position.clone() };
             let mut output = Output { writer, transaction, open: None, position, lsn: reader.session().row_lsn() };
             for (index, row) in chunk.rows.into_iter().enumerate() {
-                self.emitter.snapshot_row(target, (index, &row), &mut output).await?;
+                if let Err(ended) = self.emitter.snapshot_row(target, (index, &row), &mut output).await {
+                    self.skip((chunk.table.details.oid, chunk.table.name.clone()), &table_problem(ended)?, writer)
+                        .await?;
+                    break;
+                }
                 if (index + 1).is_multiple_of(ROWS_PER_YIELD) {
                     tokio::task::yield_now().await;
                 }
@@ -272,36 +299,38 @@ impl<'a> ChangeHandler<'a> {
         self.snapshots.take_state().map(|state| writer.set_table_state(&state)).is_some()
     }
 
-    /// Lists the captured tables in the status, stores their selected columns, and checks that their topics accept their records.
-    async fn check_tables<P: Publisher>(&mut self, writer: &mut Writer<'_, P>) -> Result<(), Ended> {
-        let (tables, status) = (self.tables.borrow_and_update().clone(), &self.config.status);
-        self.relations.refresh(&tables);
+    /// Handles records that do not fit the options or the registry. Their table is left out if it still has that form.
+    async fn skip<P: Publisher>(
+        &mut self,
+        (oid, table): (u32, TableName),
+        reason: &str,
+        writer: &mut Writer<'_, P>,
+    ) -> Result<(), Ended> {
+        self.check_tables(Some(oid), writer).await?;
+        if !self.admission.refused().contains_key(&oid) {
+            tracing::warn!(%table, "changes from before the table was altered are ignored: {reason}");
+        }
+        self.snapshots.not_captured(oid);
+        Ok(())
+    }
+
+    /// Decides which tables are captured, lists them in the status, and stores their selected columns.
+    async fn check_tables<P: Publisher>(
+        &mut self,
+        suspect: Option<u32>,
+        writer: &mut Writer<'_, P>,
+    ) -> Result<(), Ended> {
+        self.admission.review(suspect, &mut self.emitter, writer).await?;
+        let (tables, status) = (self.admission.tables().borrow().clone(), &self.config.status);
+        self.relations.refresh(&tables, self.admission.refused());
         self.snapshots.set_selected_columns(self.config.capture.selected_columns(&tables));
         status.retain_tables(|name| tables.iter().any(|table| table.name == *name));
         for table in tables.iter() {
-            let topic = self.config.capture.topic(&table.name);
-            status.table(&table.name, &topic);
-            if let Some(reason) = keyless_records(self.config, table)
-                && writer.requires_keys(&topic.as_str().into()).await?
-            {
-                let reason = format!(
-                    "topic {topic} is compacted, so it refuses records without a key. {reason}, or set the topic's cleanup.policy to delete"
-                );
-                return Err(Ended::Fatal(ConnectorError::other(reason)));
-            }
+            status.table(&table.name, &self.config.capture.topic(&table.name));
         }
         self.store_state(writer);
         Ok(())
     }
-}
-
-/// The cause and the fix, if the table's topic gets records without a key.
-fn keyless_records(config: &ConnectorConfig, table: &CapturedTable) -> Option<&'static str> {
-    let columns: Vec<&str> = table.columns.iter().map(|column| column.name.as_str()).collect();
-    if config.capture.key_columns(&table.name, &columns, default_key(&table.details)).is_empty() {
-        return Some("The table has no key: add a primary key, set message.key.columns");
-    }
-    config.capture.publishes_truncates().then_some("Truncate events have none: add t to skipped.operations")
 }
 
 fn now_micros() -> i64 {

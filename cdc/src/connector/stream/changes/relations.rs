@@ -1,6 +1,6 @@
 //! The relations that a session has described: whether each is captured, and the layout of its records.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::capture::{Layout, describe};
@@ -29,6 +29,8 @@ pub(super) struct Relations<'a> {
     layout_bytes: usize,
     /// The captured tables as of the last [`refresh`](Self::refresh).
     tables: CapturedTables,
+    /// The tables that the session leaves out although the source captures them.
+    refused: BTreeMap<u32, TableName>,
     /// The table of the last chunk.
     snapshotted: Option<(Arc<CapturedTable>, Target)>,
 }
@@ -79,6 +81,11 @@ impl Target {
         Target { name, described, details, is_partition: false, counters: Arc::default(), layout: None }
     }
 
+    /// The table as the catalog describes it.
+    pub(super) fn of(table: &CapturedTable) -> Target {
+        Target::new(table.name.clone(), Arc::new(describe(table)), Arc::clone(&table.details))
+    }
+
     fn layout_bytes(&self) -> usize {
         LAYOUT_BYTES + LAYOUT_COLUMN_BYTES * self.described.key_flags.len()
     }
@@ -90,8 +97,8 @@ impl Target {
 
 impl<'a> Relations<'a> {
     pub(super) fn new(config: &'a ConnectorConfig) -> Relations<'a> {
-        let (by_id, tables) = Default::default();
-        Relations { config, by_id, has_forgotten: false, layout_bytes: 0, tables, snapshotted: None }
+        let (by_id, tables, refused) = Default::default();
+        Relations { config, by_id, has_forgotten: false, layout_bytes: 0, tables, refused, snapshotted: None }
     }
 
     /// Takes a description, in place of an earlier one of the same relation.
@@ -143,7 +150,7 @@ impl<'a> Relations<'a> {
         let transaction_id = reader.transaction_id();
         if entry.state.is_none() || (entry.transaction_id != transaction_id && entry.has_successor(&self.tables)) {
             entry.transaction_id = transaction_id;
-            entry.state = Some(Box::pin(look_up(self.config, &entry.described, reader)).await?);
+            entry.state = Some(Box::pin(look_up(self.config, &entry.described, &self.refused, reader)).await?);
         }
         if let Some(Resolved::Captured(target)) = &entry.state
             && target.layout.is_none()
@@ -154,27 +161,38 @@ impl<'a> Relations<'a> {
         Ok(entry.state.as_mut())
     }
 
+    /// Ignores a relation's changes until it is looked up again. Returns the OID and the name of its table.
+    pub(super) fn ignore(&mut self, id: u32) -> Option<(u32, TableName)> {
+        match self.by_id.get_mut(&id)?.state.replace(Resolved::NotCaptured)? {
+            Resolved::Captured(target) => Some((target.details.oid, target.name)),
+            Resolved::NotCaptured => None,
+        }
+    }
+
     /// The target for the rows of a chunk. Its records have the same schemas as those of the stream.
     pub(super) fn snapshotted(&mut self, table: &Arc<CapturedTable>) -> &mut Target {
         self.snapshotted.take_if(|(known, _)| !Arc::ptr_eq(known, table));
         let config = self.config;
-        let (_, target) = self.snapshotted.get_or_insert_with(|| {
-            let target = Target::new(table.name.clone(), Arc::new(describe(table)), Arc::clone(&table.details));
-            (Arc::clone(table), target.counted(config))
-        });
+        let (_, target) =
+            self.snapshotted.get_or_insert_with(|| (Arc::clone(table), Target::of(table).counted(config)));
         target
     }
 
     /// Takes the current list of captured tables. PostgreSQL does not describe a table again when only one of its
     /// types changes, as by a new enum label, so such a table is looked up again. The same holds for a partition whose
-    /// table is renamed into or within the list.
-    pub(super) fn refresh(&mut self, tables: &CapturedTables) {
+    /// table is renamed into or within the list, and for every relation whose table is not in it.
+    pub(super) fn refresh(&mut self, tables: &CapturedTables, refused: &BTreeMap<u32, TableName>) {
         let before = std::mem::replace(&mut self.tables, Arc::clone(tables));
+        self.refused.clone_from(refused);
+        if Arc::ptr_eq(&before, tables) {
+            return;
+        }
         let identity = |table: &CapturedTable| (table.details.oid, table.name.clone());
-        if !before.iter().map(identity).eq(tables.iter().map(identity)) {
-            for entry in self.by_id.values_mut() {
-                entry.state.take_if(|state| !matches!(state, Resolved::Captured(target) if !target.is_partition));
-            }
+        let has_same_names = before.iter().map(identity).eq(tables.iter().map(identity));
+        let listed: BTreeSet<u32> = tables.iter().map(|table| table.details.oid).collect();
+        let stays = |target: &Target| listed.contains(&target.details.oid) && (has_same_names || !target.is_partition);
+        for entry in self.by_id.values_mut() {
+            entry.state.take_if(|state| !matches!(state, Resolved::Captured(target) if stays(target)));
         }
         let types: BTreeMap<u32, _> = before.iter().map(|table| (table.details.oid, &table.details.types)).collect();
         for details in tables.iter().map(|table| &table.details) {
@@ -199,6 +217,7 @@ impl<'a> Relations<'a> {
 async fn look_up(
     config: &ConnectorConfig,
     described: &Arc<DescribedRelation>,
+    refused: &BTreeMap<u32, TableName>,
     reader: &mut Reader<impl ReplicationSession>,
 ) -> Result<Resolved, Ended> {
     let Relation { id: oid, schema, name, columns } = described.relation.clone();
@@ -206,6 +225,7 @@ async fn look_up(
     let is_keyless = described.replica_identity == ReplicaIdentity::Default && !described.key_flags.contains(&true);
     let query = RelationQuery { oid, name, columns, is_keyless, transaction_id: reader.transaction_id() };
     Ok(match reader.look_up(query).await? {
+        Lookup::Captured { name, details, .. } if refused.get(&details.oid) == Some(&name) => Resolved::NotCaptured,
         Lookup::Captured { name, details, is_partition } => {
             let target = Target::new(name, Arc::clone(described), details).counted(config);
             Resolved::Captured(Box::new(Target { is_partition, ..target }))
