@@ -62,6 +62,34 @@ async fn a_table_connector_runs_beside_an_outbox_and_reports_its_tables() -> Res
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_stale_table_shows_in_the_status_the_console_and_the_metrics_until_it_is_fixed() -> Result<()> {
+    const LEFT_OUT: &str = r#"pillion_connector_stale_tables{connector="default",state="left_out"}"#;
+    let postgres = Server::start().await?;
+    let client = postgres.connect().await?;
+    client.batch_execute(&format!("{TABLES}; CREATE TABLE orders_backup AS TABLE customers")).await?;
+    let mut pillion = start(&postgres, &["--auto-init", "--capture=tables", r"--table=public\..*"]).await?;
+    pillion.until_ready().await?;
+
+    let tables = until_listed(&pillion, &[], |tables| tables[0]["stale"]["state"] == "left_out").await?;
+    assert_eq!(tables[0]["table"], "public.orders_backup", "it is listed first");
+    let reason = tables[0]["stale"]["reason"].as_str().context("a stale table has a reason")?;
+    let status = pillion.cli("status --console").arg(pillion.console().await?);
+    let screen = status.succeed().await?;
+    assert!(screen.contains("1 stale table,"), "{screen}");
+    assert!(screen.contains(&format!("public.orders_backup (default, left out): {}", &reason[..20])), "{screen}");
+    assert_eq!(status.clone().arg("--json").json().await?["staleTables"], 1);
+    let connectors: Value = serde_json::from_str(&pillion.get("/api/connectors").await?.text)?;
+    assert_eq!(connectors["connectors"][0]["staleTables"], 1);
+    assert_eq!(pillion.metric(LEFT_OUT).await?, 1.0);
+
+    client.batch_execute("ALTER TABLE orders_backup ADD PRIMARY KEY (id)").await?;
+    until_listed(&pillion, &[], |tables| (0..3).all(|n| tables[n].get("stale") == Some(&Value::Null))).await?;
+    assert_eq!(pillion.metric(LEFT_OUT).await?, 0.0);
+    assert!(!status.succeed().await?.contains("stale"));
+    pillion.terminate().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_user_sees_only_the_tables_whose_topics_it_may_describe() -> Result<()> {
     const MODULE: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required";
     let postgres = Server::start().await?;
