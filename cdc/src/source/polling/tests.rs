@@ -65,7 +65,7 @@ impl Reader {
             ReplicationEvent::Snapshot(state) => self.progress.state = state,
             ReplicationEvent::KeepAlive { wal_end, .. } => self.progress.end = wal_end,
             ReplicationEvent::Message(message) => self.message(message),
-            ReplicationEvent::Table(message) => panic!("polling sent {message:?}"),
+            event @ (ReplicationEvent::Table(_) | ReplicationEvent::Oversized(_)) => panic!("polling sent {event:?}"),
         }
         Ok(())
     }
