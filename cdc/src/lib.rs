@@ -28,6 +28,7 @@ mod postgres;
 mod preflight;
 mod progress;
 pub mod publish;
+mod readback;
 mod registry;
 pub mod router;
 mod setup;
@@ -56,6 +57,8 @@ pub use status::{
 /// Unstable items for pillion's other crates.
 #[doc(hidden)]
 pub mod internal {
+    pub use crate::admin::audit::tables::{Keys, TableAudit, audit_tables, until_resynchronized};
+    pub use crate::admin::snapshot::request_resync;
     pub use crate::capture::{capture_settings, is_mask};
     pub use crate::config::{DEFAULT_BOOTSTRAP, connector_settings};
 }

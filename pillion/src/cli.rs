@@ -4,6 +4,7 @@
 //! Exit codes: 0 done, 1 failed (the reason is on standard error), 2 the command line itself is wrong.
 
 mod acl;
+mod audit_progress;
 mod bench;
 mod broker;
 mod cdc;

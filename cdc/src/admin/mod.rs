@@ -12,3 +12,4 @@ pub(crate) mod prune;
 pub(crate) mod republish;
 pub(crate) mod row_time;
 pub(crate) mod snapshot;
+mod stored_state;

@@ -61,22 +61,10 @@ pub async fn request_snapshot(
     table: &TableName,
     request: &SnapshotRequest,
 ) -> Result<SnapshotRequested, SnapshotRequestError> {
-    let refused = |reason| Err(SnapshotRequestError::Refused(reason));
-    if !config.capture.is_enabled() {
-        return refused("the connector reads an outbox. Use `pillion outbox republish` to publish it again".into());
-    }
-    let (control, slot) = (Control::connect(&config.postgres).await?, &config.slot);
-    if preflight::slot_state(&control, slot).await?.is_none_or(|state| state.database != control.url().database()) {
-        return refused(format!("the database has no replication slot {slot}. Name the connector's slot with --slot"));
-    }
-    let mut message = Request { slot: slot.clone(), table: table.to_string(), ..Request::default() };
+    let control = connect(config).await?;
+    let mut message = Request { slot: config.slot.clone(), table: table.to_string(), ..Request::default() };
     let tables = preflight::captured::list(config, &preflight::captured::load(control.client(), config).await?);
-    let Some(captured) = tables.iter().find(|captured| message.names(captured)) else {
-        return refused(format!(
-            "table {table} is not captured. It must exist, match table.include.list, and be in publication {}",
-            config.publication
-        ));
-    };
+    let captured = find(config, &tables, &message)?;
     let mut outcome = SnapshotRequested::Sent;
     match request {
         SnapshotRequest::Start { from, to } => {
@@ -88,8 +76,67 @@ pub async fn request_snapshot(
         }
         SnapshotRequest::Stop => message.stop = true,
     }
-    let emitted = control.client().batch_execute(&emit_statement(REQUEST_PREFIX, &message.encode())).await;
-    emitted.map(|()| outcome).or_else(|error| {
+    send(&control, &message).await.map(|()| outcome)
+}
+
+/// Asks the connector of `config`'s slot to resynchronize `tables`, or all that it reports as stale if there are none.
+/// With `dismiss`, it ends the reports instead.
+///
+/// # Errors
+/// As [`request_snapshot`]. Nothing is sent if one of the tables is refused.
+pub async fn request_resync(
+    config: &ConnectorConfig,
+    tables: &[TableName],
+    dismiss: bool,
+) -> Result<(), SnapshotRequestError> {
+    let control = connect(config).await?;
+    let request = |table| Request { slot: config.slot.clone(), table, resync: !dismiss, dismiss, ..Request::default() };
+    if tables.is_empty() {
+        return send(&control, &request(String::new())).await;
+    }
+    let listed = preflight::captured::list(config, &preflight::captured::load(control.client(), config).await?);
+    let messages: Vec<Request> = tables.iter().map(|table| request(table.to_string())).collect();
+    for message in &messages {
+        let captured = find(config, &listed, message)?;
+        if !dismiss && let Err(reason) = try_read(config, &control, captured, message).await {
+            return refused(format!("table {} cannot be resynchronized: {reason}", message.table));
+        }
+    }
+    for message in &messages {
+        send(&control, message).await?;
+    }
+    Ok(())
+}
+
+fn refused<T>(reason: String) -> Result<T, SnapshotRequestError> {
+    Err(SnapshotRequestError::Refused(reason))
+}
+
+async fn connect(config: &ConnectorConfig) -> Result<Control, SnapshotRequestError> {
+    if !config.capture.is_enabled() {
+        return refused("the connector reads an outbox. Use `pillion outbox republish` to publish it again".into());
+    }
+    let (control, slot) = (Control::connect(&config.postgres).await?, &config.slot);
+    if preflight::slot_state(&control, slot).await?.is_none_or(|state| state.database != control.url().database()) {
+        return refused(format!("the database has no replication slot {slot}. Name the connector's slot with --slot"));
+    }
+    Ok(control)
+}
+
+fn find<'a>(
+    config: &ConnectorConfig,
+    tables: &'a [CapturedTable],
+    request: &Request,
+) -> Result<&'a CapturedTable, SnapshotRequestError> {
+    let (table, publication) = (&request.table, &config.publication);
+    tables.iter().find(|captured| request.names(captured)).map_or_else(
+        || refused(format!("table {table} is not captured. It must exist, match table.include.list, and be in publication {publication}")),
+        Ok,
+    )
+}
+
+async fn send(control: &Control, request: &Request) -> Result<(), SnapshotRequestError> {
+    control.client().batch_execute(&emit_statement(REQUEST_PREFIX, &request.encode())).await.or_else(|error| {
         let reason = error.as_db_error().map_or_else(|| causes::text(&error), |refusal| refusal.message().to_owned());
         refused(format!(
             "the request cannot be written: {reason}. It needs the primary server, and EXECUTE on pg_logical_emit_message"
@@ -108,11 +155,22 @@ async fn try_read(
     let with_key = |reason| format!("{reason}. The key is ({})", key.join(", "));
     request.check_keys(key.len()).map_err(with_key)?;
     let (lower, upper) = (request.from.clone().map_or(Bound::Unbounded, Bound::Included), request.to.clone());
-    let read = Read { id: 0, table: Arc::new(table.clone()), order: None, lower, upper, wait: Wait::Nothing };
+    let read = Read {
+        id: 0,
+        table: Arc::new(table.clone()),
+        order: None,
+        lower,
+        upper,
+        wait: Wait::Nothing,
+        marks_start: false,
+        table_bytes_max: None,
+    };
     match Reader::new(config, control.url(), Some(1)).read(&read).await {
         Ok(first) if first.rows.is_empty() => Ok(SnapshotRequested::NoRows),
         // The connector waits until these have passed.
-        Ok(_) | Err(Failure::TableChanged | Failure::OrderChanged | Failure::Locked) => Ok(SnapshotRequested::Sent),
+        Ok(_) | Err(Failure::TableChanged | Failure::OrderChanged | Failure::Locked | Failure::TooLarge) => {
+            Ok(SnapshotRequested::Sent)
+        }
         Err(Failure::InvalidKey) => Err(with_key("a bound is not a valid value of its column")),
         Err(Failure::Other(reason)) => Err(reason),
     }

@@ -42,6 +42,9 @@ pub(crate) struct Layout {
     /// A key column that the description lacks. The key is then empty, and changes follow `on.error`.
     pub(super) missing_key: Option<String>,
     pub(super) templates: Templates,
+    pub(super) database: String,
+    /// The header `__debezium.context.runId`, which [`Capture::layout`](super::Capture::layout) sets.
+    pub(super) run_id: Bytes,
 }
 
 /// The unchanged TOAST values of a new row that `unavailable.value.mode=reselect` reads from the table.
@@ -105,6 +108,8 @@ impl Layout {
             topic: topic.into(),
             columns,
             key,
+            database: database.to_owned(),
+            run_id: Bytes::new(),
         })
     }
 

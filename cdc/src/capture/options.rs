@@ -293,6 +293,11 @@ impl CaptureOptions {
         self.reselects
     }
 
+    /// Whether the column lists select a column.
+    pub(crate) fn includes(&self, table: &TableName, column: &str) -> bool {
+        self.columns.allows(&qualified(table, column))
+    }
+
     /// Whether a column is masked, truncated or left out.
     pub(crate) fn hides(&self, table: &TableName, column: &str) -> bool {
         let column = qualified(table, column);

@@ -13,15 +13,23 @@ use super::metadata::Metadata;
 use super::notices::NoticeTopic;
 use super::options::{CaptureOptions, DeleteHandling};
 use super::record_size::RecordSize;
+use super::stored::{self, KeyForm, RUN_ID_HEADER};
 use super::template::{Subject, Template};
 use super::transaction::Transaction;
 use super::value::Value;
 use crate::postgres::Lsn;
-use crate::postgres::pgoutput::Cell;
+use crate::postgres::pgoutput::{Cell, OldRow};
 use crate::router::{Header, OutboxEvent};
 
 /// An estimate of the serialized size of the envelope's variable metadata.
 const METADATA_BYTES: usize = 256;
+
+/// A key in a topic whose row no longer exists.
+#[derive(Debug)]
+pub(crate) struct StaleKey {
+    pub(crate) bytes: Bytes,
+    pub(crate) partition: i32,
+}
 
 /// Builds the records of one connector.
 #[derive(Debug)]
@@ -29,8 +37,12 @@ pub(crate) struct Capture {
     options: Arc<CaptureOptions>,
     database: String,
     id_header: Arc<str>,
-    /// Debezium's `__debezium.context.*` headers.
+    /// Debezium's `__debezium.context.*` headers, apart from the run id.
     context_headers: Vec<Header>,
+    run_id_header: Option<Arc<str>>,
+    run_id: u128,
+    /// The connector's name in the cluster.
+    source: String,
     transactions: Option<NoticeTopic>,
     heartbeats: NoticeTopic,
 }
@@ -38,14 +50,7 @@ pub(crate) struct Capture {
 impl Capture {
     /// `run_id` is random, and tells the records of this run from those of another.
     pub(crate) fn new(options: &CaptureOptions, database: &str, run_id: u128) -> Capture {
-        let id = format!("{run_id:032x}");
-        let run_id = format!("{}-{}-4{}-8{}-{}", &id[..8], &id[8..12], &id[13..16], &id[17..20], &id[20..]);
-        let context = [
-            ("connectorLogicalName", options.topic_prefix()),
-            ("taskId", "0"),
-            ("connectorName", CONNECTOR),
-            ("runId", &run_id),
-        ];
+        let context = [("connectorLogicalName", options.topic_prefix()), ("taskId", "0"), ("connectorName", CONNECTOR)];
         let context = context.into_iter().filter(|_| options.has_extended_headers);
         Capture {
             options: Arc::new(options.clone()),
@@ -54,9 +59,17 @@ impl Capture {
             context_headers: context
                 .map(|(name, value)| header(&format!("__debezium.context.{name}"), value.to_owned().into()))
                 .collect(),
+            run_id_header: options.has_extended_headers.then(|| RUN_ID_HEADER.into()),
+            run_id,
+            source: String::new(),
             transactions: options.has_transaction_metadata().then(|| NoticeTopic::transactions(options)),
             heartbeats: NoticeTopic::heartbeats(options),
         }
+    }
+
+    /// Marks the records as those of the connector with this transactional id.
+    pub(crate) fn of_source(self, source: String) -> Capture {
+        Capture { source, ..self }
     }
 
     /// The Avro schemas of transaction metadata and heartbeats, as far as these are enabled.
@@ -67,7 +80,10 @@ impl Capture {
 
     /// Prepares the records of one description of a table.
     pub(crate) fn layout(&self, table: &Table<'_>) -> Result<Layout, LayoutError> {
-        Layout::new(&self.options, &self.database, table)
+        let mut layout = Layout::new(&self.options, &self.database, table)?;
+        layout.run_id =
+            stored::run_id(&format!("{}\0{}\0{}", self.source, self.database, table.name.quoted()), self.run_id).into();
+        Ok(layout)
     }
 
     /// The layout that replaces `layout` if the change has a null in a column that became `NOT NULL` after it.
@@ -90,9 +106,36 @@ impl Capture {
         let start = out.len();
         let outcome = layout.events(change.rows).zip(1..).try_for_each(|(event, order)| {
             check_rows(layout, change.rows)?;
-            EventWriter { capture: self, layout, change, transaction, now_micros, event, order }.write(start, out)
+            EventWriter { capture: self, layout, change, transaction, now_micros, event, order, stale: None }
+                .write(start, out)
         });
         outcome.inspect_err(|_| out.truncate(start))
+    }
+
+    /// Appends the records that delete a key whose row no longer exists. `place` is a change at their position.
+    pub(crate) fn delete(
+        &self,
+        layout: &Layout,
+        key: &StaleKey,
+        (place, transaction): (&Change<'_>, &Transaction),
+        now_micros: i64,
+        out: &mut Vec<OutboxEvent>,
+    ) -> Result<(), ChangeError> {
+        let old = OldRow { is_key_only: true, cells: vec![Cell::Null; layout.columns.len()] };
+        let (change, form) = (&Change { rows: Rows::Delete(&old), ..*place }, layout.key_form(&key.bytes));
+        layout.events(change.rows).try_for_each(|event| {
+            EventWriter {
+                capture: self,
+                layout,
+                change,
+                transaction,
+                now_micros,
+                event,
+                order: 1,
+                stale: Some((key, &form)),
+            }
+            .write(out.len(), out)
+        })
     }
 
     /// The BEGIN record, which precedes the transaction's first event; `None` without transaction metadata.
@@ -156,6 +199,8 @@ struct EventWriter<'a> {
     event: Event<'a>,
     /// The event's number within its change, from 1.
     order: i64,
+    /// For a delete of a resynchronization, the key that takes the place of the old row.
+    stale: Option<(&'a StaleKey, &'a KeyForm)>,
 }
 
 impl<'a> EventWriter<'a> {
@@ -163,12 +208,15 @@ impl<'a> EventWriter<'a> {
     fn write(&self, start: usize, out: &mut Vec<OutboxEvent>) -> Result<(), ChangeError> {
         let (options, templates) = (&self.layout.options, &self.layout.templates);
         let key = templates.key.as_ref().zip(self.row(Row::Latest));
-        let key = key.map(|(template, row)| write_key(self.layout, template, row)).transpose()?;
-        let mut push = |key, value, partition| {
+        let key = match self.stale {
+            Some((stale, _)) => Some(stale.bytes.clone()),
+            None => key.map(|(template, row)| write_key(self.layout, template, row)).transpose()?,
+        };
+        let mut push = |key, value, partition: Option<i32>| {
             let number = self.change.number.wrapping_add((out.len() - start) as u32);
             out.push(OutboxEvent {
                 topic: Arc::clone(self.layout.topic()),
-                partition,
+                partition: partition.or(self.stale.map(|(stale, _)| stale.partition)),
                 key,
                 value,
                 headers: self.headers(number)?,
@@ -203,6 +251,9 @@ impl<'a> EventWriter<'a> {
         self.layout.templates.value.write(METADATA_BYTES + text_bytes, |slot| {
             let presence = |is_present: bool| if is_present { Value::Boolean(true) } else { Value::Null };
             Ok(match slot {
+                Slot::Column(_, index) if let Some(value) = self.stale_value(index) => value.clone(),
+                // The current key's columns would be zeroes, which may be those of a row that exists.
+                Slot::HasRow(_) if matches!(self.stale, Some((_, KeyForm::Replaced))) => Value::Null,
                 Slot::Column(row, index) => match self.row(row) {
                     Some(row) => size.value(&columns[index], row.cell(index), row.is_key_only)?,
                     None => Value::Null,
@@ -215,6 +266,11 @@ impl<'a> EventWriter<'a> {
         })
     }
 
+    fn stale_value(&self, column: usize) -> Option<&'a Value<'static>> {
+        let (_, KeyForm::Current(values)) = self.stale? else { return None };
+        values.iter().find(|(index, _)| *index == column).map(|(_, value)| value)
+    }
+
     fn row(&self, row: Row) -> Option<Image<'a>> {
         match row {
             Row::Before => self.event.before,
@@ -223,9 +279,9 @@ impl<'a> EventWriter<'a> {
         }
     }
 
-    /// The transaction that wrote the change. A snapshot row only borrows the position of its watermark.
+    /// The transaction that wrote the change. A snapshot's rows and deletes only borrow the position of their watermark.
     fn context(&self) -> Option<&'a Transaction> {
-        (!matches!(self.change.rows, Rows::Read(_))).then_some(self.transaction)
+        (!matches!(self.change.rows, Rows::Read(_)) && self.stale.is_none()).then_some(self.transaction)
     }
 
     fn has_transaction_block(&self) -> bool {
@@ -267,6 +323,8 @@ impl<'a> EventWriter<'a> {
             headers.push(header(name, write_key(layout, &layout.templates.plain_key, row)?));
         }
         headers.extend_from_slice(&self.capture.context_headers);
+        headers
+            .extend(self.capture.run_id_header.clone().map(|key| Header { key, value: Some(layout.run_id.clone()) }));
         for (name, field, constant) in &layout.templates.headers {
             let value = match constant.clone().unwrap_or_else(|| self.metadata(*field)) {
                 Value::String(text) => Some(text.into_owned().into()),

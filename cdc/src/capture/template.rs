@@ -5,6 +5,7 @@
 use std::sync::OnceLock;
 
 use bytes::Bytes;
+use serde_json::value::RawValue;
 
 use super::avro::{self, AvroEncoder, MismatchError, NameError};
 use super::json::{self, DecimalFormat, JsonEncoder};
@@ -147,6 +148,43 @@ impl<S: Copy> Template<S> {
         // Records in flight are limited by their length, so they must not hold spare capacity.
         Ok(out.into_boxed_slice().into())
     }
+}
+
+/// The value of a slot in a stored key or value.
+pub(super) enum Stored<'a> {
+    Json(&'a RawValue),
+    Avro(Value<'a>),
+}
+
+impl<S: Copy> Template<S> {
+    /// The slots of `bytes`; `None` unless this template could have written them.
+    pub(super) fn read<'a>(&self, mut bytes: &'a [u8]) -> Option<Vec<(S, Stored<'a>)>> {
+        if let Some(subject) = &self.subject {
+            bytes = bytes.strip_prefix(&avro::frame(*subject.id.get()?))?;
+        }
+        let mut slots = Vec::new();
+        read_steps(&self.steps, &mut bytes, &mut slots)?;
+        bytes.is_empty().then_some(slots)
+    }
+}
+
+fn read_steps<'a, S: Copy>(steps: &[Step<S>], bytes: &mut &'a [u8], slots: &mut Vec<(S, Stored<'a>)>) -> Option<()> {
+    for step in steps {
+        match step {
+            Step::Bytes(constant) => *bytes = bytes.strip_prefix(&constant[..])?,
+            Step::Slot(slot, Encoder::Avro(encoder)) => slots.push((*slot, Stored::Avro(encoder.decode_datum(bytes)?))),
+            Step::Slot(slot, Encoder::Json(_)) => {
+                let mut values = serde_json::Deserializer::from_slice(bytes).into_iter();
+                slots.push((*slot, Stored::Json(values.next()?.ok()?)));
+                *bytes = &bytes[values.byte_offset()..];
+            }
+            Step::Optional(_, steps, null) => match bytes.strip_prefix(*null) {
+                Some(rest) => *bytes = rest,
+                None => read_steps(steps, bytes, slots)?,
+            },
+        }
+    }
+    Some(())
 }
 
 fn write_steps<'a, S: Copy, E: From<MismatchError>>(

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::TableDetails;
+use super::{Storage, TableDetails};
 use crate::postgres::TableName;
 use crate::postgres::pgoutput::Column;
 
@@ -28,6 +28,7 @@ pub(crate) struct CapturedTable {
     /// The OID of its row in `pg_publication_rel`, or 0 if it is not listed by name. It changes when the table is added
     /// again or gets another row filter or column list, and changes may then be missing from the stream.
     pub(crate) publication_entry: u32,
+    pub(crate) storage: Arc<Storage>,
 }
 
 /// The captured tables, sorted by name.

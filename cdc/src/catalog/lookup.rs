@@ -140,6 +140,11 @@ impl TableTracker {
         &self.tables
     }
 
+    /// A transaction id such that the tables reflect every earlier transaction.
+    pub(crate) fn horizon(&self) -> Option<u32> {
+        self.horizon
+    }
+
     /// Whether the catalogs have changed since [`reload`](Self::reload). It takes one query.
     pub(crate) async fn is_stale(&mut self, client: &Client) -> Result<bool, ControlError> {
         let (version, horizon) = self.read_version(client).await?;

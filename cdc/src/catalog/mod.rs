@@ -13,6 +13,7 @@ mod lookup;
 mod membership;
 mod publication;
 mod selector;
+mod storage;
 mod table_set;
 mod type_catalog;
 
@@ -32,7 +33,8 @@ pub(crate) use lookup::TableTracker;
 pub(crate) use membership::{Candidate, Membership, Tracker};
 pub(crate) use publication::{Publication, Published};
 pub(crate) use selector::{Selector, compile_pattern, is_named};
-pub(crate) use table_set::{TableSet, attached};
+pub(crate) use storage::{Storage, StoredRelation};
+pub(crate) use table_set::TableSet;
 pub(crate) use type_catalog::{TypeCatalog, TypeDetails, TypeKind};
 
 /// Where the connector's rows come from.
@@ -85,8 +87,6 @@ pub(crate) struct Member {
     pub(crate) is_readable: bool,
     /// Whether row-level security may hide rows from the role.
     pub(crate) hides_rows: bool,
-    /// `relfilenode`, which changes when the relation is truncated or rewritten.
-    file: u32,
     /// Whether it also descends from an earlier outbox table, which reads its rows.
     pub(crate) is_duplicate: bool,
     /// `None` if the publication does not cover it.
@@ -110,8 +110,7 @@ async fn load_members(client: &Client, selected: &[u32]) -> Result<Vec<(u32, Mem
         )
         select tree.root, c.oid, n.nspname::text, c.relname::text, c.relkind = 'p',
             c.relkind = 'p' or (c.relkind = 'r' and c.relpersistence = 'p'), c.relhassubclass, path.oids, path.schemas,
-            coalesce(has_schema_privilege(n.oid, 'USAGE') and has_table_privilege(c.oid, 'SELECT'), false), {HIDES_ROWS},
-            c.relfilenode
+            coalesce(has_schema_privilege(n.oid, 'USAGE') and has_table_privilege(c.oid, 'SELECT'), false), {HIDES_ROWS}
         from tree join pg_class c on c.oid = tree.oid join pg_namespace n on n.oid = c.relnamespace,
         lateral (
             with recursive up (oid, schema, is_partition, depth) as (
@@ -177,7 +176,6 @@ fn member(row: &Row) -> Result<(u32, Member), tokio_postgres::Error> {
         partition_path: oids.into_iter().zip(schemas).collect(),
         is_readable: row.try_get(9)?,
         hides_rows: row.try_get(10)?,
-        file: row.try_get(11)?,
         is_duplicate: false,
         published: None,
     };

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{
-    Attribute, CapturedTable, CapturedTables, Catalog, ColumnDetails, Member, OutboxTable, TableDetails, TypeCatalog,
-    load_members, publication,
+    Attribute, CapturedTable, CapturedTables, Catalog, ColumnDetails, Member, OutboxTable, Storage, TableDetails,
+    TypeCatalog, load_members, publication, storage,
 };
 use crate::postgres::pgoutput::Column;
 use crate::postgres::{Client, ControlError, TableName};
@@ -26,6 +26,7 @@ pub(crate) struct TableSet {
     pub(crate) exposures: BTreeMap<u32, String>,
     /// Every member's details. Those of a partition have no columns.
     details: BTreeMap<u32, Arc<TableDetails>>,
+    storage: BTreeMap<u32, Arc<Storage>>,
 }
 
 impl TableSet {
@@ -38,6 +39,7 @@ impl TableSet {
             excess: None,
             exposures: BTreeMap::new(),
             details: BTreeMap::new(),
+            storage: BTreeMap::new(),
         }
     }
 
@@ -81,6 +83,8 @@ impl TableSet {
         };
         let mut tables: Vec<OutboxTable> = groups.into_iter().filter_map(table).collect();
         tables.sort_by(|one, other| one.name().cmp(other.name()));
+        let storage = storage::load(client, &tables, publication).await?;
+        tables.retain(|table| storage.contains_key(&table.root().oid));
         let publication = publication::load(client, publication, &mut tables).await?;
         Ok(TableSet {
             catalog: Catalog { tables, unmatched, publication },
@@ -89,6 +93,7 @@ impl TableSet {
             excess: None,
             exposures: BTreeMap::new(),
             details,
+            storage,
         })
     }
 
@@ -118,6 +123,7 @@ impl TableSet {
             columns: table.relation().columns,
             row_filter: table.row_filter(),
             publication_entry: table.root().published.as_ref().map_or(0, |published| published.entry),
+            storage: Arc::clone(&self.storage[&table.root().oid]),
         }
     }
 
@@ -130,16 +136,15 @@ impl TableSet {
         tables.into()
     }
 
-    /// Warnings about what has happened to the tables since `earlier` without an event in the stream.
+    /// Warnings about the tables that were dropped or renamed since `earlier`.
     pub(super) fn changes_since(&self, earlier: &TableSet) -> Vec<String> {
         let mut warnings = Vec::new();
         for old in &earlier.catalog.tables {
             let name = earlier.name(old);
             let Some(new) = self.table(old.root().oid) else {
-                warnings.push(match self.catalog.tables.iter().any(|table| self.name(table) == name) {
-                    true => format!("table {name} was replaced by another table of that name, whose changes go to the same topic. {STALE_ROWS}"),
-                    false => format!("table {name} was dropped, or is no longer selected as a table of its own. Its remaining changes are published. {STALE_ROWS}"),
-                });
+                if self.catalog.tables.iter().all(|table| self.name(table) != name) {
+                    warnings.push(format!("table {name} was dropped, or is no longer selected as a table of its own. Its remaining changes are published, but no deletes for its rows"));
+                }
                 continue;
             };
             if new.name() != old.name() {
@@ -149,39 +154,9 @@ impl TableSet {
                     _ => format!("table {old} was renamed to {current}, and its changes go to the topic of that name"),
                 });
             }
-            warnings.extend(partition_changes(self.name(new), old, new));
         }
         warnings
     }
-}
-
-const STALE_ROWS: &str = "No delete events are published for the rows that it had, so remove them from the consumers";
-
-fn partition_changes(table: &TableName, old: &OutboxTable, new: &OutboxTable) -> Vec<String> {
-    let partitions = |table: &OutboxTable| -> BTreeMap<u32, (TableName, u32)> {
-        let leaves = table.members[1..].iter().filter(|member| !member.is_partitioned);
-        leaves.map(|leaf| (leaf.oid, (leaf.name.clone(), leaf.file))).collect()
-    };
-    let (old, mut warnings) = (partitions(old), Vec::new());
-    let mut new = partitions(new);
-    for (oid, (partition, file)) in old {
-        match new.remove(&oid) {
-            None => warnings.push(format!("partition {partition} of table {table} was detached or dropped. {STALE_ROWS}")),
-            Some((_, current)) if current != file => warnings.push(format!(
-                "partition {partition} of table {table} was truncated or rewritten. Truncating a single partition publishes no event; use DELETE if consumers must remove its rows"
-            )),
-            Some(_) => {}
-        }
-    }
-    warnings.extend(new.values().map(|(partition, _)| attached(partition, table)));
-    warnings
-}
-
-/// The warning about a partition that may have brought rows with it.
-pub(crate) fn attached(partition: &TableName, table: &TableName) -> String {
-    format!(
-        "partition {partition} was added to table {table}. If it was attached with rows, they are not in the stream; publish them with `pillion cdc snapshot {table}`"
-    )
 }
 
 /// Details that have not changed are shared with `earlier`, because the stream keeps using those.

@@ -2,7 +2,7 @@
 
 use super::{Check, CheckFailure, creation_note, identity, slot};
 use crate::capture::default_key;
-use crate::catalog::{CapturedTable, CapturedTables, OutboxTable, TableSet, TableTracker, attached, is_named};
+use crate::catalog::{CapturedTable, CapturedTables, OutboxTable, TableSet, TableTracker, is_named};
 use crate::config::ConnectorConfig;
 use crate::postgres::quoting::{array, identifier, literal};
 use crate::postgres::{Client, ControlError, TableName};
@@ -316,22 +316,10 @@ pub(crate) async fn slot(client: &Client, name: &str) -> Result<Option<(CheckFai
 }
 
 /// Warnings about rows that the topics may lack although the connector runs.
-pub(crate) async fn warnings(
-    client: &Client,
-    config: &ConnectorConfig,
-    tables: &TableSet,
-) -> Result<Vec<String>, ControlError> {
-    // The row of a system column keeps the `xmin` of the transaction that created the table.
-    let query = "select i.inhrelid from pg_inherits i, pg_attribute created, pg_replication_slots s
-        where i.inhrelid in (select unnest($1::oid[])) and created.attrelid = i.inhrelid and created.attnum = -1 and s.slot_name = $2
-          and not i.xmin = created.xmin and age(i.xmin) between 0 and age(s.catalog_xmin)";
-    let rows = client.query(query, &[&array(tables.catalog.members().map(|member| member.oid)), &config.slot]).await?;
-    let recent: Vec<u32> = rows.iter().map(|row| row.try_get(0)).collect::<Result<_, _>>()?;
+pub(crate) fn warnings(config: &ConnectorConfig, tables: &TableSet) -> Vec<String> {
     let mut warnings = Vec::new();
     for table in &tables.catalog.tables {
         let (name, details) = (tables.name(table), tables.details(table.root()));
-        let partitions = table.members[1..].iter().filter(|member| recent.contains(&member.oid));
-        warnings.extend(partitions.map(|partition| attached(&partition.name, name)));
         if let Some(filter) = table.members.iter().find_map(|member| member.published.as_ref()?.filter.as_ref()) {
             warnings.push(format!("the publication excludes the rows of table {name} that do not match {filter}"));
         }
@@ -347,5 +335,5 @@ pub(crate) async fn warnings(
             ));
         }
     }
-    Ok(warnings)
+    warnings
 }

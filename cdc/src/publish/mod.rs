@@ -137,6 +137,12 @@ pub trait Publisher: Send + Sync {
         std::future::ready(Ok(vec![None; topics.len()]))
     }
 
+    /// The client, if the publisher writes to a Kafka cluster.
+    #[doc(hidden)]
+    fn client(&self) -> Option<&pillion_client::Client> {
+        None
+    }
+
     /// The number of partitions of a topic that exists.
     ///
     /// # Errors

@@ -111,6 +111,11 @@ pub(crate) trait ReplicationSession: Send {
         watch::channel(Selection::default()).1
     }
 
+    /// With `capture=tables`: a transaction id such that the captured tables reflect every earlier transaction.
+    fn catalog_horizon(&self) -> Option<u32> {
+        None
+    }
+
     /// The slot of another connector that publishes this database's emitted messages of the same prefix, if any does.
     ///
     /// # Errors

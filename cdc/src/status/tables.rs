@@ -186,9 +186,9 @@ impl TableCounters {
         *self.snapshot.lock() = TableSnapshot { state, rows_read, rows_estimated };
     }
 
-    #[allow(dead_code)]
-    pub(crate) fn set_stale(&self, stale: Option<Staleness>) {
-        *self.stale.lock() = stale;
+    /// Returns the previous value.
+    pub(crate) fn set_stale(&self, stale: Option<Staleness>) -> Option<Staleness> {
+        std::mem::replace(&mut self.stale.lock(), stale)
     }
 
     pub(crate) fn set_left_out(&self, reason: Option<String>) {

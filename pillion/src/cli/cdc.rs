@@ -1,5 +1,7 @@
 //! `pillion cdc`: the connector alone.
 
+mod audit;
+mod resync;
 mod snapshot;
 
 use anyhow::Result;
@@ -47,6 +49,8 @@ pub(super) struct Arguments {
 enum Command {
     Init(Init),
     Snapshot(snapshot::Snapshot),
+    Resync(resync::Resync),
+    Audit(audit::Audit),
 }
 
 impl Arguments {
@@ -55,6 +59,8 @@ impl Arguments {
             return match command {
                 Command::Init(init) => init.execute(),
                 Command::Snapshot(snapshot) => snapshot.execute(),
+                Command::Resync(resync) => resync.execute(),
+                Command::Audit(audit) => audit.execute(),
             };
         }
         let read = move || {

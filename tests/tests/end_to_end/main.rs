@@ -35,6 +35,7 @@ mod paused;
 mod read_model;
 mod replica_faults;
 mod replica_set;
+mod resync;
 mod saga;
 mod secured;
 mod several_connectors;

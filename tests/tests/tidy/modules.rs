@@ -70,6 +70,7 @@ const ORDERS: &[Order] = &[
             "source",
             "setup",
             "preflight",
+            "readback",
             "publish",
             "registry",
             "config",

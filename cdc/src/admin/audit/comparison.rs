@@ -5,8 +5,8 @@ use std::io;
 use super::entries::{Absent, DEAD_LETTERS, Flags, Key, Record, Row, TopicNames};
 use super::evidence::Evidence;
 use super::report::{Audit, Unverifiable};
-use super::sorter::{Sorted, Sorter};
 use super::{AuditStage, OnProgress};
+use crate::readback::{Sorted, Sorter};
 
 /// The outputs of the comparison.
 pub(super) struct Comparison<'a> {

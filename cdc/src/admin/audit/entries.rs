@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut};
 use ring::digest::{SHA256, digest};
 
-use super::sorter::Entry;
+use crate::readback::Entry;
 
 /// The longest id that is kept in full. A UUID has 36 bytes.
 const ID_BYTES: usize = 47;

@@ -17,7 +17,7 @@ mod evidence;
 mod repair;
 mod report;
 mod rows;
-mod sorter;
+pub(crate) mod tables;
 #[cfg(test)]
 mod tests;
 mod topics;
@@ -31,12 +31,12 @@ use thiserror::Error;
 use crate::config::ConnectorConfig;
 use crate::postgres::{Control, ControlError};
 use crate::publish::KafkaCluster;
+use crate::readback::Sorter;
 use crate::router::Router;
 use crate::source::stored::TableError;
 use entries::Absent;
 use evidence::{Evidence, Verdict};
 use repair::Repair;
-use sorter::Sorter;
 
 pub use report::{Audit, AuditedEvent, Unverifiable};
 

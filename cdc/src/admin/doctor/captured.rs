@@ -4,6 +4,7 @@ use pillion_client::{Client as KafkaClient, ConfigResource, ErrorCode};
 use pillion_trace_context::causes;
 
 use super::{Finding, Found, Verdict, broker};
+use crate::admin::stored_state::StoredState;
 use crate::catalog::{TableSet, is_named};
 use crate::config::ConnectorConfig;
 use crate::postgres::quoting::array;
@@ -11,6 +12,7 @@ use crate::postgres::{Client, Control, ControlError};
 use crate::preflight::{Check, captured};
 use crate::registry::Registry;
 use crate::setup;
+use crate::status::{StaleState, Staleness};
 
 /// The most table names in one finding.
 const NAMED_MAX: usize = 10;
@@ -43,7 +45,7 @@ impl Found {
                 self.of(check, Verdict::Passed, message);
             }
         }
-        self.warn(Check::Tables, captured::warnings(client, config, &tables).await?);
+        self.warn(Check::Tables, captured::warnings(config, &tables));
         self.warn(Check::Publication, Vec::from_iter(unselected(client, config, &tables).await?));
         Ok(())
     }
@@ -88,9 +90,13 @@ async fn unselected(
 pub(super) async fn destinations(client: &KafkaClient, config: &ConnectorConfig) -> Vec<Finding> {
     let loading = async {
         let control = Control::connect(&config.postgres).await?;
-        tokio::try_join!(captured::load(control.client(), config), captured::is_first_start(control.client(), config))
+        let loaded = tokio::try_join!(
+            captured::load(control.client(), config),
+            captured::is_first_start(control.client(), config)
+        );
+        loaded.map(|loaded| (loaded, control))
     };
-    let Ok(Ok((tables, is_first_start))) = tokio::time::timeout(broker::TIMEOUT, loading).await else {
+    let Ok(Ok(((tables, is_first_start), control))) = tokio::time::timeout(broker::TIMEOUT, loading).await else {
         let message = "the topics are unknown, because the database cannot be queried".to_owned();
         return vec![Finding { check: Check::Topics, verdict: Verdict::Skipped, message }];
     };
@@ -116,6 +122,16 @@ pub(super) async fn destinations(client: &KafkaClient, config: &ConnectorConfig)
     }
     if findings.is_empty() {
         findings.push(Finding::passed(Check::Topics, "the connector's topics exist or can be created".to_owned()));
+    }
+    // Another check reports progress that cannot be read.
+    if let Ok(stored) = StoredState::read(&control, config).await {
+        for (table, Staleness { state, reason }) in stored.stale(&captured::list(config, &tables)) {
+            let message = match state {
+                StaleState::Resynchronizing => format!("table {table} is being resynchronized: {reason}"),
+                _ => format!("the records of table {table} may differ from its rows: {reason}"),
+            };
+            findings.push(Finding { check: Check::Topics, verdict: Verdict::Warning, message });
+        }
     }
     if let Some(subject) = subject.filter(|_| options.uses_avro()) {
         findings.push(match async { Registry::new(&options.registry)?.check(&subject).await }.await {

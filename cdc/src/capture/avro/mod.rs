@@ -1,6 +1,7 @@
 //! Avro records as Confluent's `AvroConverter` writes them: a frame with the schema's id, then the binary datum.
 
 mod options;
+mod read;
 mod schema;
 #[cfg(test)]
 mod tests;
@@ -38,6 +39,11 @@ impl AvroEncoder {
     /// Appends `value` without a frame. After an error, `out` may end in a part of it.
     pub(crate) fn encode_datum(&self, value: &Value<'_>, out: &mut Vec<u8>) -> Result<(), MismatchError> {
         write_datum(&self.schema, value, out)
+    }
+
+    /// Takes one value from the start of `bytes`.
+    pub(crate) fn decode_datum<'a>(&self, bytes: &mut &'a [u8]) -> Option<Value<'a>> {
+        read::datum(&self.schema, bytes)
     }
 }
 

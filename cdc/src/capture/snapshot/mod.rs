@@ -17,26 +17,37 @@
 //!    is stored, and read separately once the change is visible. If too many keys wait, the scan is repeated.
 //! 5. The [`State`] is committed with the records and the position that it describes. After a crash only unpublished
 //!    chunks are lost, and their watermarks are ignored.
+//!
+//! # Resynchronization
+//!
+//! A scan begins with a watermark of its own, and then waits for the table's writers. When it ends, every row therefore
+//! has a record that was committed after that start, and a key without one belongs to no row. The start is also the
+//! `source.lsn` of the scan's records, because every change that follows one of them has a higher LSN.
 
+mod first;
 mod options;
 mod request;
+mod stale;
 mod state;
 #[cfg(test)]
 mod tests;
 mod window;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::capture::SelectedColumns;
+use crate::capture::{Fingerprint, SelectedColumns, hash};
 use crate::catalog::{CapturedTable, UniqueIndex};
-use crate::postgres::TableName;
 use crate::postgres::pgoutput::{Cell, Change, Column};
-use options::Mode;
+use crate::postgres::{Lsn, TableName};
+use crate::status::Staleness;
+use first::{First, Plan, Unread};
+use options::{Mode, ResyncMode};
 pub(crate) use options::{SETTINGS, SnapshotOptions};
 pub(crate) use request::{REQUEST_PREFIX, Request};
+pub(crate) use stale::{Cause, Hold, NO_KEY, Stage, Stale};
 pub(crate) use state::{Key, KeyOrder, State};
 use state::{Position, Scan};
 use window::Window;
@@ -63,6 +74,10 @@ pub(crate) struct Read {
     /// Inclusive.
     pub(crate) upper: Option<Key>,
     pub(crate) wait: Wait,
+    /// Whether the watermark of the scan's start is committed first.
+    pub(crate) marks_start: bool,
+    /// A larger table is not read.
+    pub(crate) table_bytes_max: Option<u64>,
 }
 
 /// What a read waits for before it takes its MVCC snapshot.
@@ -100,6 +115,8 @@ pub(crate) enum Failure {
     InvalidKey,
     /// Another session holds a lock that keeps readers out.
     Locked,
+    /// The table is larger than the read allows.
+    TooLarge,
     /// The text gives the cause and the fix.
     Other(String),
 }
@@ -109,6 +126,8 @@ pub(crate) enum Failure {
 pub(crate) struct Chunk {
     pub(crate) table: Arc<CapturedTable>,
     pub(crate) rows: Vec<Vec<Cell>>,
+    /// The start of the scan.
+    pub(crate) lsn: Lsn,
     /// Whether it is too large to read another while it is published.
     pub(crate) is_large: bool,
 }
@@ -122,11 +141,14 @@ pub(crate) enum Notice {
     Restarted(&'static str),
     Stopped(&'static str),
     Blocked(String),
+    Stale(Option<Staleness>),
 }
 
 /// The snapshots of one session.
 pub(crate) struct Snapshotter {
-    mode: Mode,
+    options: SnapshotOptions,
+    /// Until the first list of tables: whether another connector has published their existing rows.
+    is_taken_over: Option<bool>,
     state: State,
     tables: BTreeMap<u32, Arc<CapturedTable>>,
     active: Option<Active>,
@@ -144,6 +166,8 @@ struct Active {
     /// The chunks that wait for their watermarks, oldest first. The window is relative to the first.
     held: VecDeque<(Step, Rows)>,
     wait: Wait,
+    /// The read that marks the scan's start.
+    start: Option<u64>,
 }
 
 struct Step {
@@ -175,37 +199,47 @@ pub(crate) fn scan_index(table: &CapturedTable) -> Option<&UniqueIndex> {
 
 /// The captured tables and the requests.
 impl Snapshotter {
-    /// `is_taken_over`: another connector has published the existing rows of `tables`.
-    pub(crate) fn new(options: &SnapshotOptions, state: State, tables: &[CapturedTable], is_taken_over: bool) -> Self {
-        let (active, retries, notices) = Default::default();
-        let mode = options.mode;
-        let mut snapshotter =
-            Snapshotter { mode, state, tables: BTreeMap::new(), active, retries, last_id: 0, notices };
-        snapshotter.set_tables(tables);
-        if is_taken_over || mode == Mode::NoData {
-            snapshotter.state.keep_only_requests();
-            snapshotter.notices.clear();
-            snapshotter.state.pending().collect::<Vec<_>>().into_iter().for_each(|oid| snapshotter.announce(oid));
-        }
-        snapshotter
+    /// `is_taken_over`: another connector has published the existing rows of the first list of tables.
+    pub(crate) fn new(options: &SnapshotOptions, state: State, is_taken_over: bool) -> Self {
+        let ((tables, active, retries, notices), is_taken_over) = (Default::default(), Some(is_taken_over));
+        Snapshotter { options: options.clone(), is_taken_over, state, tables, active, retries, last_id: 0, notices }
     }
 
-    /// Takes the current list. A table is snapshotted if its topic may lack rows that it has.
-    pub(crate) fn set_tables(&mut self, tables: &[CapturedTable]) {
-        let previous = std::mem::take(&mut self.tables);
+    pub(crate) fn state(&self) -> &State {
+        &self.state
+    }
+
+    pub(crate) fn tables(&self) -> &BTreeMap<u32, Arc<CapturedTable>> {
+        &self.tables
+    }
+
+    /// Whether a table is new, or its topic may have missed changes.
+    pub(crate) fn is_new(&self, table: &CapturedTable) -> bool {
+        self.state.is_new(table, self.options.mode == Mode::InitialOnly)
+    }
+
+    /// Takes the current list, and returns the tables whose description is new. `used` are those of the
+    /// [new](Self::is_new) tables whose topic has records.
+    pub(crate) fn set_tables(&mut self, tables: &[CapturedTable], used: &BTreeSet<u32>) -> Vec<Arc<CapturedTable>> {
+        let (previous, start, mut changed) = (std::mem::take(&mut self.tables), self.is_taken_over.take(), Vec::new());
         for table in tables {
             let oid = table.details.oid;
             if let Some(same) = previous.get(&oid).filter(|known| ***known == *table) {
                 self.tables.insert(oid, Arc::clone(same));
                 continue;
             }
-            self.tables.insert(oid, Arc::new(table.clone()));
+            changed.push(Arc::clone(self.tables.entry(oid).or_insert(Arc::new(table.clone()))));
             self.retries.remove(&oid);
-            if self.state.set_version(table, self.mode == Mode::InitialOnly) {
-                self.missed_changes(oid);
-            } else {
-                self.announce(oid);
+            if self.is_new(table) {
+                self.state.add_table(table, self.options.mode == Mode::InitialOnly);
+                if start != Some(true) {
+                    self.add_table(table, used.contains(&oid));
+                }
+            } else if start.is_some() {
+                self.resume(oid);
             }
+            self.announce(oid);
+            self.announce_stale(oid);
         }
         for oid in self.state.retain_tables(|oid| self.tables.contains_key(&oid)) {
             let stopped = Notice::Stopped("the table is no longer captured");
@@ -213,20 +247,47 @@ impl Snapshotter {
         }
         self.retries.retain(|oid, _| self.tables.contains_key(oid));
         self.active.take_if(|active| !self.tables.contains_key(&active.oid));
+        changed
     }
 
-    /// A change of the table `oid` did not reach its current topic, so the table has to be read from the start.
-    pub(crate) fn missed_changes(&mut self, oid: u32) {
-        if !self.tables.contains_key(&oid) {
-            return;
+    fn add_table(&mut self, table: &CapturedTable, is_topic_used: bool) {
+        let oid = table.details.oid;
+        if is_topic_used {
+            return self.mark_stale(oid, Cause::Gap);
         }
+        self.set_stale(oid, None);
+        if self.options.reads_tables() {
+            self.scan_again(oid);
+            let withholds = self.options.mode == Mode::Initial && table.storage.allows_snapshot && self.has_key(oid);
+            self.state.job_mut(oid).first = withholds.then(First::default);
+        }
+    }
+
+    /// Applies options that were edited since the state was stored.
+    fn resume(&mut self, oid: u32) {
+        match self.state.stale().get(&oid).copied() {
+            Some(Stale(cause, Stage::Held(Hold::Mode | Hold::Size))) if self.resyncs() => self.resync(oid, cause),
+            Some(stale) if !stale.is_held() => {}
+            _ => {
+                if let Some(job) = self.state.job(oid).filter(|job| !self.options.reads_tables() && job.is_automatic())
+                {
+                    let has_withheld = job.has_withheld;
+                    self.state.finish_scan(oid);
+                    if has_withheld {
+                        self.set_stale(oid, Some(Stale(Cause::Unfinished, Stage::Held(Hold::Mode))));
+                    }
+                }
+            }
+        }
+    }
+
+    /// Replaces the table's scans with one of the whole table.
+    fn scan_again(&mut self, oid: u32) {
         self.active.take_if(|active| active.oid == oid);
         let mut job = self.state.job(oid).cloned().unwrap_or_default();
-        job.position = None;
-        if self.mode != Mode::NoData {
-            job.scans = [Scan::default()].into();
-        }
-        if !job.scans.is_empty() && self.state.job(oid) != Some(&job) {
+        job.restart();
+        job.scans = [Scan::default()].into();
+        if self.state.job(oid) != Some(&job) {
             *self.state.job_mut(oid) = job;
             self.announce(oid);
         }
@@ -235,10 +296,22 @@ impl Snapshotter {
     /// # Errors
     /// The reason for which the request is ignored.
     pub(crate) fn request(&mut self, request: Request) -> Result<(), &'static str> {
-        let table = self.tables.values().find(|table| request.names(table)).ok_or("the table is not captured")?;
-        let oid = table.details.oid;
+        let named = self.tables.values().find(|table| request.names(table)).ok_or("the table is not captured");
+        if request.resync || request.dismiss {
+            let held = self.state.stale().keys().copied().filter(|oid| self.is_reported(*oid));
+            let oids: Vec<u32> = if request.table.is_empty() { held.collect() } else { vec![named?.details.oid] };
+            oids.into_iter()
+                .for_each(|oid| if request.dismiss { self.dismiss(oid) } else { self.resync(oid, Cause::Request) });
+            return Ok(());
+        }
+        let (table, oid) = named.map(|table| (table, table.details.oid))?;
         if request.stop {
-            self.state.remove_job(oid).ok_or("the table has no snapshot to stop")?;
+            let running = self.state.stale().get(&oid).filter(|stale| !stale.is_held()).map(|stale| stale.0);
+            let job = self.state.remove_job(oid).or(running.map(|_| Default::default()));
+            let has_withheld = job.ok_or("the table has no snapshot to stop")?.has_withheld;
+            if let Some(cause) = running.or(has_withheld.then_some(Cause::Unfinished)) {
+                self.set_stale(oid, Some(Stale(cause, Stage::Held(Hold::Stopped))));
+            }
             self.active.take_if(|active| active.oid == oid);
             self.notify(oid, Notice::Stopped("it was stopped on request"));
             return Ok(());
@@ -281,6 +354,131 @@ impl Snapshotter {
     }
 }
 
+/// Stale tables.
+impl Snapshotter {
+    /// The records of the table `oid` can no longer be trusted to equal its rows.
+    pub(crate) fn mark_stale(&mut self, oid: u32, cause: Cause) {
+        if !self.tables.contains_key(&oid) {
+            return;
+        }
+        let is_running = self.state.stale().get(&oid).is_some_and(|stale| !stale.is_held());
+        let needs_rows = cause == Cause::Gap && self.options.reads_tables();
+        if self.state.job(oid).and_then(|job| job.first.as_ref()).is_some_and(|first| !first.has_published) {
+            // Only the rows that were read are out of date.
+            self.active.take_if(|active| active.oid == oid);
+        } else if self.options.mode == Mode::InitialOnly && !is_running {
+            if needs_rows {
+                self.scan_again(oid);
+            }
+        } else if is_running || self.resyncs() {
+            self.resync(oid, cause);
+        } else {
+            if needs_rows {
+                self.scan_again(oid);
+            }
+            self.set_stale(oid, Some(Stale(cause, Stage::Held(Hold::Mode))));
+        }
+    }
+
+    /// Takes a change of a relation that was not captured when it was written, and may be now.
+    pub(crate) fn not_captured(&mut self, relation: u32) {
+        self.mark_stale(relation, Cause::Gap);
+    }
+
+    /// Whether stale tables are resynchronized without a request.
+    fn resyncs(&self) -> bool {
+        match self.options.resync {
+            ResyncMode::Auto => self.state.resyncs && self.options.reads_tables(),
+            mode => mode == ResyncMode::Always,
+        }
+    }
+
+    fn resync(&mut self, oid: u32, cause: Cause) {
+        // Some causes are exempt from the size limit, so another one must not replace them.
+        let running = self.state.stale().get(&oid).filter(|stale| !stale.is_held()).map(|stale| stale.0);
+        let is_first = self.state.job(oid).is_some_and(|job| job.is_automatic()) && running.is_none();
+        let cause = match running {
+            Some(kept @ (Cause::Gap | Cause::Request | Cause::Unfinished)) => kept,
+            _ if is_first && !matches!(cause, Cause::Gap | Cause::Request) => Cause::Unfinished,
+            _ => cause,
+        };
+        self.scan_again(oid);
+        self.retries.remove(&oid);
+        self.set_stale(oid, Some(Stale(cause, Stage::Rows)));
+    }
+
+    /// The size above which a table is only reported. Rows that its topic lacks altogether are always published.
+    fn table_bytes_max(&self, oid: u32) -> Option<u64> {
+        let Stale(cause, stage) = *self.state.stale().get(&oid)?;
+        let is_limited = stage == Stage::Rows && !matches!(cause, Cause::Gap | Cause::Request | Cause::Unfinished);
+        (is_limited && self.options.resync == ResyncMode::Auto).then_some(self.options.resync_bytes_max)
+    }
+
+    fn is_reported(&self, oid: u32) -> bool {
+        self.state.stale().get(&oid).is_some_and(|stale| stale.is_held() || !self.has_key(oid))
+    }
+
+    fn dismiss(&mut self, oid: u32) {
+        if self.is_reported(oid) {
+            self.set_stale(oid, None);
+        }
+    }
+
+    /// `on.error` has handled a row of the table. The row exists although it has no new record.
+    pub(crate) fn row_skipped(&mut self, oid: u32) {
+        match self.state.stale().get(&oid).copied() {
+            Some(Stale(cause, Stage::Rows)) => self.set_stale(oid, Some(Stale(cause, Stage::SomeRows))),
+            Some(Stale(_, Stage::Deletes(_))) => self.end_resync(oid, Some(Hold::Skipped)),
+            _ => {}
+        }
+    }
+
+    /// The tables whose deletes are due, each with the LSN before which a record is out of date.
+    pub(crate) fn due_deletes(&self) -> impl Iterator<Item = (u32, Lsn)> {
+        self.state.stale().iter().filter_map(|(oid, stale)| match stale.1 {
+            Stage::Deletes(since) => Some((*oid, Lsn::new(since))),
+            _ => None,
+        })
+    }
+
+    /// Ends a resynchronization. With a `hold`, the table is still reported.
+    pub(crate) fn end_resync(&mut self, oid: u32, hold: Option<Hold>) {
+        let cause = self.state.stale().get(&oid).map(|stale| stale.0);
+        self.set_stale(oid, cause.zip(hold).map(|(cause, hold)| Stale(cause, Stage::Held(hold))));
+    }
+
+    pub(crate) fn set_fingerprint(&mut self, oid: u32, fingerprint: Fingerprint) {
+        self.state.set_fingerprint(oid, fingerprint);
+    }
+
+    /// Takes the current id of a table's topic.
+    pub(crate) fn set_topic(&mut self, oid: u32, id: u128) {
+        let (known, topic) = (self.state.topic(oid), hash(&id.to_be_bytes()).max(1));
+        if let Some(fingerprint) = self.state.fingerprint(oid).filter(|_| known != topic) {
+            self.state.set_fingerprint(oid, fingerprint.with_topic(topic));
+            if known != 0 {
+                self.mark_stale(oid, Cause::Topic);
+            }
+        }
+    }
+
+    pub(crate) fn set_horizon(&mut self, horizon: u32) {
+        self.state.set_horizon(horizon);
+    }
+
+    fn set_stale(&mut self, oid: u32, stale: Option<Stale>) {
+        if self.state.set_stale(oid, stale) {
+            self.announce_stale(oid);
+        }
+    }
+
+    fn announce_stale(&mut self, oid: u32) {
+        let Some(table) = self.tables.get(&oid) else { return };
+        let staleness = self.state.stale().get(&oid).map(|stale| stale.describe(&table.name, self.has_key(oid)));
+        self.notify(oid, Notice::Stale(staleness));
+    }
+}
+
 /// The reads.
 impl Snapshotter {
     /// The next chunk to read, if any may be read now. `now` is the time since the session started.
@@ -289,7 +487,14 @@ impl Snapshotter {
             let due = self.startable().filter(|(_, _, at)| *at <= now);
             let (oid, failures, _) = due.min_by_key(|(_, failures, _)| *failures)?;
             let wait = Wait::Writers(Duration::from_secs(5 << failures.min(6)));
-            self.active = Some(Active { oid, window: Window::default(), reading: None, held: VecDeque::new(), wait });
+            self.active = Some(Active {
+                oid,
+                window: Window::default(),
+                reading: None,
+                held: VecDeque::new(),
+                wait,
+                start: None,
+            });
         }
         let active = self.active.as_mut()?;
         let is_full = active.held.len() >= HELD_MAX || active.held.iter().any(|held| held.1.bytes >= CHUNK_BYTES_MAX);
@@ -315,7 +520,10 @@ impl Snapshotter {
         let (id, wait) = (self.last_id, std::mem::replace(&mut active.wait, Wait::Nothing));
         active.reading = Some(Step { id, table: Arc::clone(table), is_reread: moved.is_some() });
         let (order, lower, upper) = (order.cloned(), lower.cloned(), upper.cloned());
-        Some(Read { id, table: Arc::clone(table), order, lower, upper, wait })
+        let marks_start = active.start.is_none() && (job.position.is_none() || job.since.is_none());
+        active.start = active.start.or(marks_start.then_some(id));
+        let table_bytes_max = self.table_bytes_max(table.details.oid).filter(|_| order.is_none());
+        Some(Read { id, table: Arc::clone(table), order, lower, upper, wait, marks_start, table_bytes_max })
     }
 
     /// When [`next_read`](Self::next_read) will retry a table that failed.
@@ -358,8 +566,16 @@ impl Snapshotter {
             Failure::TableChanged => "the table no longer matches its description. Restart the connector".to_owned(),
             Failure::Locked => "another session holds an exclusive lock on the table".to_owned(),
             Failure::Other(reason) => reason,
+            Failure::TooLarge => {
+                self.retries.remove(&oid);
+                self.state.finish_scan(oid);
+                self.notify(oid, Notice::Stopped("the table is larger than resync.max.bytes"));
+                self.end_resync(oid, Some(Hold::Size));
+                return self.announce(oid);
+            }
             Failure::InvalidKey | Failure::OrderChanged => {
-                if self.state.job_mut(oid).position.take().is_some() || !held.is_empty() {
+                if self.state.job_mut(oid).position.is_some() || !held.is_empty() {
+                    self.state.job_mut(oid).restart();
                     return self.notify(oid, Notice::Restarted("the table's key has changed"));
                 }
                 self.state.finish_scan(oid);
@@ -375,18 +591,62 @@ impl Snapshotter {
 
 /// The stream. Changes and messages that an earlier session has published are not passed here.
 impl Snapshotter {
-    /// Takes a change of the table `oid` in the transaction `xid`, and returns whether it is to be published.
-    pub(crate) fn change(&mut self, name: &TableName, oid: u32, columns: &[Column], xid: u32, change: &Change) -> bool {
+    /// Takes a change of the table `oid` in the transaction `xid`. Reduces it to the part that is to be published, and
+    /// returns whether there is one.
+    pub(crate) fn change(
+        &mut self,
+        name: &TableName,
+        oid: u32,
+        columns: &[Column],
+        xid: u32,
+        change: &mut Change,
+    ) -> bool {
         if self.tables.get(&oid).is_some_and(|table| table.name != *name) {
-            self.missed_changes(oid);
+            self.mark_stale(oid, Cause::Gap);
         }
-        let Some(job) = self.state.job(oid) else { return self.mode != Mode::InitialOnly };
-        if let Some(moved) = job.position.as_ref().and_then(|position| position.incomplete_row(columns, change)) {
+        if self.state.job(oid).is_none() {
+            return self.options.mode != Mode::InitialOnly;
+        }
+        let plan = self.plan(name, oid, columns, change).unwrap_or_default();
+        // A window that has overflowed is replaced, which waits for the writers again.
+        self.active
+            .take_if(|active| active.oid == oid && !active.window.record(xid, columns, change, plan.withholds_new));
+        let is_published = plan.apply(change);
+        self.note(oid, plan, is_published);
+        let position = self.state.job(oid).and_then(|job| job.position.as_ref()).filter(|_| is_published);
+        if let Some(moved) = position.and_then(|position| position.incomplete_row(columns, change)) {
             self.state.job_mut(oid).position.iter_mut().for_each(|position| position.reread(moved.clone()));
         }
-        // A window that has overflowed is replaced, which waits for the writers again.
-        self.active.take_if(|active| active.oid == oid && !active.window.record(xid, columns, change));
-        self.mode != Mode::InitialOnly || self.has_key(oid)
+        is_published && (self.options.mode != Mode::InitialOnly || self.has_key(oid))
+    }
+
+    /// How a first snapshot publishes a change. One from before a rename goes to another topic, which gets no snapshot.
+    fn plan(&self, name: &TableName, oid: u32, columns: &[Column], change: &Change) -> Option<Plan> {
+        let (job, table) = (self.state.job(oid)?, self.tables.get(&oid).filter(|table| table.name == *name)?);
+        let (first, index) = (job.first.as_ref()?, scan_index(table)?);
+        let key = job.position.as_ref().map_or(&index.columns, |position| &position.order.columns);
+        let unread = Unread::new(columns, key, job.position.as_ref(), job.since.is_some())?;
+        Some(first.plan(&unread, change, self.state.has_room_to_begin()))
+    }
+
+    fn note(&mut self, oid: u32, plan: Plan, is_published: bool) {
+        let Some((job, first)) = self.state.job(oid).and_then(|job| Some((job, job.first.as_ref()?))) else { return };
+        let withholds = plan.withholds_old || plan.withholds_new;
+        if (withholds && !job.has_withheld) || (is_published && !first.has_published) || plan.ended.is_some() {
+            let job = self.state.job_mut(oid);
+            job.has_withheld |= withholds;
+            let first = job.first.get_or_insert_default();
+            first.has_published |= is_published;
+            plan.ended.inspect(|key| _ = first.begun.remove(key));
+        }
+        plan.begun.into_iter().for_each(|key| self.state.begin_row(oid, key));
+    }
+
+    /// Takes the watermark at which the read `id` started its scan.
+    pub(crate) fn started(&mut self, id: u64, lsn: Lsn) {
+        if let Some(active) = self.active.as_ref().filter(|active| active.start == Some(id)) {
+            self.state.job_mut(active.oid).since = Some(lsn.as_u64());
+        }
     }
 
     /// Takes the watermark of the read `id`, and returns its chunk unless that has to be read again.
@@ -394,24 +654,35 @@ impl Snapshotter {
         let active = self.active.as_mut()?;
         active.held.front().filter(|(step, _)| step.id == id)?;
         let (Step { table, is_reread, .. }, mut read) = active.held.pop_front()?;
-        let key = column_indexes(&table.columns, read.order.columns.iter());
-        let moved =
-            self.state.job(active.oid).and_then(|job| job.position.as_ref()?.moved.front()).filter(|_| is_reread);
-        if key.and_then(|key| active.window.apply(&table.columns, &key, &mut read.rows, moved)).is_none() {
+        let (oid, job) = (active.oid, self.state.job(active.oid)?);
+        let moved = job.position.as_ref().and_then(|position| position.moved.front()).filter(|_| is_reread);
+        let next = Position { cursor: read.cursor.clone(), end: read.end.clone(), ..Position::default() };
+        let unread = |position| Unread::new(&table.columns, &read.order.columns, position, true);
+        let key = unread(job.position.as_ref()).zip(unread(Some(&next))).and_then(|(before, after)| {
+            let covers = |key: &_| !is_reread && before.contains(key) && !after.contains(key);
+            active.window.apply(&table.columns, &before.indexes, &mut read.rows, moved, covers)?;
+            Some(before.indexes)
+        });
+        let Some(key) = key else {
             (active.reading, active.held, active.wait) = (None, VecDeque::new(), Wait::Delay);
             return None;
+        };
+        let job = self.state.job_mut(oid);
+        if let Some(first) = job.first.as_mut().filter(|_| !is_reread) {
+            first.has_published = true;
+            read.rows.retain(|row| {
+                first.begun.is_empty() || !stored_key(row, &key).is_some_and(|key| first.begun.contains(&key))
+            });
         }
-        let oid = active.oid;
-        let position = &mut self.state.job_mut(oid).position;
-        let is_first = position.is_none();
-        let position = position.get_or_insert_with(Position::default);
+        let (since, is_automatic, is_first) = (job.since.unwrap_or(0), job.is_automatic(), job.position.is_none());
+        let position = job.position.get_or_insert_with(Position::default);
         if is_reread {
             position.moved.pop_front();
         } else {
             (position.order, position.cursor, position.end) = (read.order, read.cursor, read.end);
         }
         // The key was not known when these changes arrived.
-        for (columns, change) in active.window.changes().filter(|_| is_first) {
+        for (columns, change) in active.window.published_changes().filter(|_| is_first) {
             position.incomplete_row(columns, change).into_iter().for_each(|moved| position.reread(moved));
         }
         if let Some((_, next)) = active.held.front() {
@@ -426,11 +697,17 @@ impl Snapshotter {
             self.active = None;
             self.state.finish_scan(oid);
             self.announce(oid);
+            match self.state.stale().get(&oid).copied().filter(|_| is_automatic) {
+                Some(Stale(cause, Stage::Rows)) => self.set_stale(oid, Some(Stale(cause, Stage::Deletes(since)))),
+                Some(Stale(_, Stage::SomeRows)) => self.end_resync(oid, Some(Hold::Skipped)),
+                _ => {}
+            }
         } else if is_over {
-            (self.active, self.state.job_mut(oid).position) = (None, None);
+            self.active = None;
+            self.state.job_mut(oid).restart();
             self.notify(oid, Notice::Restarted("too many rows with TOASTed values changed their keys"));
         }
         let is_large = read.bytes >= CHUNK_BYTES_MAX;
-        Some(Chunk { table, rows: read.rows, is_large })
+        Some(Chunk { table, rows: read.rows, lsn: Lsn::new(since), is_large })
     }
 }

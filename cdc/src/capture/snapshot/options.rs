@@ -16,11 +16,23 @@ pub(crate) enum Mode {
     NoData,
 }
 
+/// `resync.mode`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum ResyncMode {
+    /// Stale tables are resynchronized, except where that could surprise the operator.
+    #[default]
+    Auto,
+    Always,
+    Report,
+}
+
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct SnapshotOptions {
     pub(crate) mode: Mode,
     /// `incremental.snapshot.chunk.size`: the most rows in a chunk. Chunks are also limited in bytes.
     pub(crate) chunk_rows_max: Option<usize>,
+    pub(super) resync: ResyncMode,
+    pub(super) resync_bytes_max: u64,
 }
 
 type Row = Setting<SnapshotOptions, OptionError>;
@@ -31,6 +43,10 @@ pub(crate) static SETTINGS: Table<SnapshotOptions, OptionError> = Table::new(|| 
         "whether a table's existing rows are published when it is first captured; initial_only publishes no changes after that"),
     Row::new("incremental.snapshot.chunk.size", rows(), "", field!(chunk_rows_max),
         "the maximum number of rows that a snapshot reads at a time; chunks are also limited in bytes"),
+    Row::new("resync.mode", resync_mode(), "auto", field!(resync),
+        "whether a table whose records may differ from its rows is published again; auto only reports it with snapshot.mode=no_data, above resync.max.bytes, and if a release without this setting started the connector"),
+    Row::new("resync.max.bytes", number(0..=i128::from(i64::MAX)).kind(Kind::Long), "1073741824", field!(resync_bytes_max),
+        "the size of the largest table that resync.mode=auto resynchronizes"),
 ]);
 
 fn mode() -> Parser<Mode> {
@@ -40,6 +56,10 @@ fn mode() -> Parser<Mode> {
     choice_in_any_case(&[&current[..], &removed[..]].concat())
         .expecting("initial, initial_only or no_data")
         .reporting("initial, initial_only or no_data. Use `pillion cdc snapshot` to repeat a snapshot")
+}
+
+fn resync_mode() -> Parser<ResyncMode> {
+    choice_in_any_case(&[("auto", ResyncMode::Auto), ("always", ResyncMode::Always), ("report", ResyncMode::Report)])
 }
 
 fn rows() -> Parser<Option<usize>> {

@@ -16,19 +16,27 @@ const BYTES_MAX: usize = 4 * KEY_BYTES_MAX;
 pub(crate) struct Request {
     /// The slot of the connector that it is addressed to.
     pub(crate) slot: String,
-    /// `schema.table`, without quotes.
+    /// `schema.table`, without quotes. With `resync` or `dismiss`, it may be empty for all stale tables.
     pub(crate) table: String,
     /// The first and the last key to read.
     pub(crate) from: Option<Key>,
     pub(crate) to: Option<Key>,
     #[serde(default)]
     pub(crate) stop: bool,
+    /// Also deletes the keys of rows that no longer exist.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) resync: bool,
+    /// Ends the report about a stale table, and publishes nothing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) dismiss: bool,
 }
 
 impl Request {
     pub(crate) fn decode(content: &[u8]) -> Result<Request, &'static str> {
         let request = (content.len() <= BYTES_MAX).then(|| serde_json::from_slice(content).ok()).flatten();
-        request.ok_or("it is not a JSON object with `slot`, `table`, and optionally `from`, `to` or `stop`")
+        request.ok_or(
+            "it is not a JSON object with `slot`, `table`, and optionally `from`, `to`, `stop`, `resync` or `dismiss`",
+        )
     }
 
     pub(crate) fn encode(&self) -> String {

@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
 
+use super::first::First;
+use super::stale::Stale;
 use super::window::{self, column_indexes};
+use crate::capture::fingerprint::{Fingerprint, hash};
 use crate::capture::{CaptureOptions, SelectedColumns};
 use crate::catalog::CapturedTable;
 use crate::postgres::TableName;
@@ -15,6 +17,8 @@ use crate::postgres::pgoutput::{Cell, Change, Column};
 pub(super) const KEY_BYTES_MAX: usize = 4 << 10;
 const MOVED_BYTES_MAX: usize = 8 << 10;
 const REQUESTS_BYTES_MAX: usize = 64 << 10;
+/// The limit on all keys that the first snapshots ever add to [`First::begun`]. Each addition encodes the state again.
+const BEGUN_BYTES_MAX: usize = 16 << 10;
 
 /// The values of a key's columns, or of its first columns, in PostgreSQL's text format.
 pub(crate) type Key = Vec<String>;
@@ -26,6 +30,18 @@ pub(crate) struct State {
     jobs: BTreeMap<u32, Job>,
     #[serde(default, skip_serializing_if = "SelectedColumns::is_empty")]
     selected_columns: SelectedColumns,
+    /// Whether stale tables are resynchronized by default. Releases without resynchronization did not store it.
+    #[serde(default)]
+    pub(super) resyncs: bool,
+    #[serde(default)]
+    fingerprints: BTreeMap<u32, Fingerprint>,
+    /// The fingerprints reflect every transaction before this one.
+    #[serde(default)]
+    horizon: u32,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    stale: BTreeMap<u32, Stale>,
+    #[serde(default)]
+    begun_bytes: usize,
     /// The part that all topic names share. Under another one, every table has a new and empty topic.
     #[serde(skip)]
     topic_stem: String,
@@ -40,6 +56,26 @@ pub(super) struct Job {
     /// The progress of the first scan, once it has published a chunk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) position: Option<Position>,
+    /// The LSN at which the first scan started. Its chunks see every change before it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) since: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) first: Option<First>,
+    /// Whether changes were left for the first scan to publish.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_withheld: bool,
+}
+
+impl Job {
+    /// Makes the first scan start over. Rows may then be published twice, so it is no longer a first snapshot.
+    pub(super) fn restart(&mut self) {
+        (self.position, self.since, self.first) = (None, None, None);
+    }
+
+    pub(super) fn is_automatic(&self) -> bool {
+        // An automatic scan replaces all others, so it can only be the first.
+        self.scans.front().is_some_and(|scan| !scan.is_requested)
+    }
 }
 
 /// A range of keys. Both ends are inclusive.
@@ -79,6 +115,11 @@ pub(super) fn encoded_bytes(value: &impl Serialize) -> usize {
 }
 
 impl State {
+    /// The state of a connector that has none stored.
+    pub(crate) fn new() -> State {
+        State { resyncs: true, ..State::default() }
+    }
+
     pub(crate) fn decode(text: &str) -> Option<State> {
         serde_json::from_str(text).ok()
     }
@@ -102,33 +143,81 @@ impl State {
         self.selected_columns = columns;
     }
 
-    /// Records a table, and returns whether it is new or its topic may have missed changes.
-    pub(super) fn set_version(&mut self, table: &CapturedTable, is_initial_only: bool) -> bool {
-        let text =
-            format!("{}\0{}\0{}\0{is_initial_only}", self.topic_stem, table.name.quoted(), table.publication_entry);
-        let hash = Md5::digest(text);
-        let version = u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]);
-        let is_new = self.versions.insert(table.details.oid, version) != Some(version);
-        self.is_stored &= !is_new;
-        is_new
+    fn version(&self, table: &CapturedTable, is_initial_only: bool) -> u32 {
+        let (name, entry) = (table.name.quoted(), table.publication_entry);
+        hash(format!("{}\0{name}\0{entry}\0{is_initial_only}", self.topic_stem).as_bytes())
+    }
+
+    /// Whether a table is new, or its topic may have missed changes.
+    pub(super) fn is_new(&self, table: &CapturedTable, is_initial_only: bool) -> bool {
+        self.versions.get(&table.details.oid) != Some(&self.version(table, is_initial_only))
+    }
+
+    /// Records a table that [`is_new`](Self::is_new).
+    pub(super) fn add_table(&mut self, table: &CapturedTable, is_initial_only: bool) {
+        self.versions.insert(table.details.oid, self.version(table, is_initial_only));
+        self.fingerprints.remove(&table.details.oid);
+        self.is_stored = false;
     }
 
     /// Forgets the other tables, and returns those among them that had a job.
     pub(super) fn retain_tables(&mut self, is_captured: impl Fn(u32) -> bool) -> Vec<u32> {
         self.is_stored &= self.versions.keys().all(|oid| is_captured(*oid));
         self.versions.retain(|oid, _| is_captured(*oid));
+        self.fingerprints.retain(|oid, _| is_captured(*oid));
+        self.stale.retain(|oid, _| is_captured(*oid));
         let removed: Vec<u32> = self.pending().filter(|oid| !is_captured(*oid)).collect();
         self.jobs.retain(|oid, _| is_captured(*oid));
         removed
     }
 
-    pub(super) fn keep_only_requests(&mut self) {
-        for oid in self.pending().collect::<Vec<_>>() {
-            // An automatic scan replaces all others, so it can only be the first.
-            if self.jobs[&oid].scans.front().is_none_or(|scan| !scan.is_requested) {
-                self.finish_scan(oid);
-            }
-        }
+    pub(crate) fn fingerprint(&self, oid: u32) -> Option<Fingerprint> {
+        self.fingerprints.get(&oid).copied()
+    }
+
+    /// The hash of the id of the table's topic; 0 if it is not known.
+    pub(crate) fn topic(&self, oid: u32) -> u32 {
+        self.fingerprints.get(&oid).map_or(0, |fingerprint| fingerprint.topic)
+    }
+
+    pub(super) fn set_fingerprint(&mut self, oid: u32, fingerprint: Fingerprint) {
+        self.is_stored &= self.fingerprints.insert(oid, fingerprint) == Some(fingerprint);
+    }
+
+    pub(crate) fn horizon(&self) -> u32 {
+        self.horizon
+    }
+
+    pub(super) fn set_horizon(&mut self, horizon: u32) {
+        self.is_stored &= std::mem::replace(&mut self.horizon, horizon) == horizon;
+    }
+
+    pub(crate) fn stale(&self) -> &BTreeMap<u32, Stale> {
+        &self.stale
+    }
+
+    /// Returns whether that is a change.
+    pub(super) fn set_stale(&mut self, oid: u32, stale: Option<Stale>) -> bool {
+        let previous = match stale {
+            Some(stale) => self.stale.insert(oid, stale),
+            None => self.stale.remove(&oid),
+        };
+        self.is_stored &= previous == stale;
+        previous != stale
+    }
+
+    /// Whether a table has a snapshot or a resynchronization that is not finished.
+    pub(crate) fn is_busy(&self, oid: u32) -> bool {
+        self.jobs.contains_key(&oid) || self.stale.get(&oid).is_some_and(|stale| !stale.is_held())
+    }
+
+    pub(super) fn has_room_to_begin(&self) -> bool {
+        self.begun_bytes < BEGUN_BYTES_MAX
+    }
+
+    pub(super) fn begin_row(&mut self, oid: u32, key: Key) {
+        self.begun_bytes += encoded_bytes(&key);
+        self.job_mut(oid).first.get_or_insert_default().begun.insert(key);
     }
 
     /// The tables that have a job.
@@ -167,9 +256,13 @@ impl State {
     pub(super) fn finish_scan(&mut self, oid: u32) {
         let job = self.job_mut(oid);
         job.scans.pop_front();
-        job.position = None;
+        job.restart();
+        job.has_withheld = false;
         if job.scans.is_empty() {
             self.jobs.remove(&oid);
+        }
+        if self.jobs.is_empty() {
+            self.begun_bytes = 0;
         }
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use super::*;
-use crate::catalog::{ColumnDetails, TableDetails};
+use crate::catalog::{ColumnDetails, Storage, TableDetails};
 use crate::postgres::pgoutput::OldRow;
 
 const OID: u32 = 7;
@@ -45,10 +45,19 @@ fn captured(name: &str) -> CapturedTable {
         partitions: Vec::new(),
         secret_columns: Vec::new(),
         excluded_columns: Vec::new(),
-        columns: names.map(|name| Column { name, type_id: 25, type_modifier: -1 }).into(),
+        columns: names
+            .map(|name| Column { type_id: if name == "id" { 23 } else { 25 }, name, type_modifier: -1 })
+            .into(),
         row_filter: "true".to_owned(),
         publication_entry: 1,
+        storage: Arc::new(Storage { allows_snapshot: true, ..Storage::default() }),
     }
+}
+
+fn started(options: &SnapshotOptions, state: State, tables: &[CapturedTable], is_taken_over: bool) -> Snapshotter {
+    let mut snapshotter = Snapshotter::new(options, state, is_taken_over);
+    snapshotter.set_tables(tables, &BTreeSet::new());
+    snapshotter
 }
 
 /// Applies a change as the database does, and as a consumer does that takes missing values from the old row.
@@ -102,6 +111,7 @@ fn action() -> impl Strategy<Value = Action> {
 
 enum Record {
     Change(u64, Change),
+    Start { session: u32, id: u64 },
     Watermark { session: u32, id: u64 },
     Request(Request),
 }
@@ -126,13 +136,20 @@ struct Model {
     session: u32,
     reading: Option<Reading>,
     now: Duration,
+    /// Whether a row may get a second `r` or `c`, because of a request or a row that had to be read again.
+    may_repeat: bool,
 }
 
 impl Model {
-    fn new() -> Model {
-        let table = captured("items");
-        let mut snapshotter =
-            Snapshotter::new(&Default::default(), State::default(), std::slice::from_ref(&table), false);
+    /// `key_type` is the OID of the key's type. Without `has_room`, no insert is published ahead of the scan.
+    fn new(key_type: u32, has_room: bool) -> Model {
+        let mut table = captured("items");
+        table.columns[0].type_id = key_type;
+        let state = State::decode(&format!(
+            r#"{{"versions":{{}},"jobs":{{}},"begun_bytes":{}}}"#,
+            if has_room { 0 } else { 1 << 20 }
+        ));
+        let mut snapshotter = started(&Default::default(), state.unwrap(), std::slice::from_ref(&table), false);
         Model {
             table,
             initial: (0..KEYS).filter(|key| key % 3 != 0).map(|key| (key, (text("old"), text(key)))).collect(),
@@ -146,6 +163,7 @@ impl Model {
             session: 0,
             reading: None,
             now: Duration::ZERO,
+            may_repeat: key_type != 23,
         }
     }
 
@@ -211,7 +229,7 @@ impl Model {
             }
             Action::Crash => {
                 let (state, tables) = (State::decode(&self.stored).unwrap(), std::slice::from_ref(&self.table));
-                self.snapshotter = Snapshotter::new(&Default::default(), state, tables, false);
+                self.snapshotter = started(&Default::default(), state, tables, false);
                 (self.session, self.reading) = (self.session + 1, None);
             }
         }
@@ -221,6 +239,7 @@ impl Model {
         self.now += Duration::from_secs(60);
         self.reading = match self.reading.take() {
             None => self.snapshotter.next_read(self.now).map(|read| {
+                self.wal.extend(read.marks_start.then_some(Record::Start { session: self.session, id: read.id }));
                 let writers = self.invisible.keys().filter(|_| matches!(read.wait, Wait::Writers(_)));
                 Reading::Waiting(read.clone(), writers.copied().collect())
             }),
@@ -261,19 +280,36 @@ impl Model {
         let Some(record) = self.wal.get(self.streamed) else { return };
         match record {
             Record::Change(xid, change) => {
-                assert!(self.snapshotter.change(&self.table.name, OID, &self.table.columns, *xid as u32, change));
-                apply(&mut self.topic, change);
+                let mut change = change.clone();
+                if self.snapshotter.change(&self.table.name, OID, &self.table.columns, *xid as u32, &mut change) {
+                    let known = |row: &[Cell]| self.topic.contains_key(&number(&row[0]));
+                    let continues_history = match &change {
+                        Change::Insert { new } => !known(new),
+                        Change::Update { old, new } => known(old.as_ref().map_or(new, |old| &old.cells)),
+                        Change::Delete { old } => known(&old.cells),
+                        Change::Truncate => true,
+                    };
+                    assert!(continues_history || self.may_repeat, "{change:?} does not follow from the topic");
+                    self.may_repeat |= matches!(&change, Change::Insert { new } | Change::Update { old: Some(_), new } if new[2] == Cell::Unchanged);
+                    apply(&mut self.topic, &change);
+                }
+            }
+            Record::Start { session, id } if *session == self.session => {
+                self.snapshotter.started(*id, Lsn::new(self.streamed as u64))
             }
             Record::Watermark { session, id } if *session == self.session => {
                 let current = self.table_at(self.streamed, |_| false);
                 for row in self.snapshotter.watermark(*id).into_iter().flat_map(|chunk| chunk.rows) {
                     let (key, values) = (number(&row[0]), (row[1].clone(), row[2].clone()));
                     assert!(current.get(&key) == Some(&values), "row {key} is not as the stream has left it");
-                    self.topic.insert(key, values);
+                    assert!(self.topic.insert(key, values).is_none() || self.may_repeat, "row {key} begins twice");
                 }
             }
-            Record::Watermark { .. } => {}
-            Record::Request(request) => self.snapshotter.request(request.clone()).unwrap(),
+            Record::Start { .. } | Record::Watermark { .. } => {}
+            Record::Request(request) => {
+                self.may_repeat = true;
+                self.snapshotter.request(request.clone()).unwrap();
+            }
         }
         self.streamed += 1;
         self.stored = self.snapshotter.take_state().unwrap_or(std::mem::take(&mut self.stored));
@@ -294,9 +330,15 @@ impl Model {
 
 proptest! {
     #[test]
-    fn replaying_the_topic_gives_the_table(actions in prop::collection::vec(action(), 0..150)) {
-        let mut model = Model::new();
-        actions.into_iter().for_each(|action| model.act(action));
+    fn replaying_the_topic_gives_the_table(
+        actions in prop::collection::vec(action(), 0..150),
+        key_type in prop::sample::select(&[23, 23, 25][..]),
+        has_room: bool,
+        has_moves: bool,
+    ) {
+        let mut model = Model::new(key_type, has_room);
+        let actions = actions.into_iter().filter(|action| has_moves || !matches!(action, Action::Move(..)));
+        actions.for_each(|action| model.act(action));
         model.finish();
         prop_assert!(model.topic == model.table_at(model.wal.len(), |_| false));
     }
@@ -304,11 +346,13 @@ proptest! {
 
 #[test]
 fn a_scan_is_repeated_if_too_many_keys_wait_to_be_read() {
-    let mut model = Model::new();
-    [Action::Read, Action::Read, Action::Read, Action::Stream].into_iter().for_each(|action| model.act(action));
+    let mut model = Model::new(25, true);
+    [Action::Read, Action::Read, Action::Read, Action::Stream, Action::Stream]
+        .into_iter()
+        .for_each(|action| model.act(action));
     let moved = Change::Insert { new: vec![text("k".repeat(3000)), Cell::Null, Cell::Unchanged] };
     for _ in 0..100 {
-        model.snapshotter.change(&model.table.name, OID, &model.table.columns, 1, &moved);
+        model.snapshotter.change(&model.table.name, OID, &model.table.columns, 1, &mut moved.clone());
     }
     assert!(model.snapshotter.take_state().unwrap().len() < 10_000);
     model.snapshotter.state.job_mut(OID).position.as_mut().unwrap().moved.clear();
@@ -323,7 +367,7 @@ fn a_table_is_snapshotted_when_its_topic_may_lack_rows() {
     let start = |mode: &str, stored: &str, tables: &[CapturedTable], is_taken_over| {
         let mut options = SnapshotOptions::default();
         super::SETTINGS.find("snapshot.mode").unwrap().set(&mut options, mode).unwrap();
-        let mut started = Snapshotter::new(&options, State::decode(stored).unwrap_or_default(), tables, is_taken_over);
+        let mut started = started(&options, State::decode(stored).unwrap_or_default(), tables, is_taken_over);
         (started.next_read(Duration::ZERO).is_some(), started.take_state().unwrap())
     };
     let items = [captured("items")];
@@ -339,7 +383,7 @@ fn a_table_is_snapshotted_when_its_topic_may_lack_rows() {
 
 #[test]
 fn bad_requests_are_refused_and_waiting_ones_are_bounded() {
-    let mut model = Model::new();
+    let mut model = Model::new(25, true);
     let mut request = |fields: &str| {
         Request::decode(format!(r#"{{"slot":"s",{fields}}}"#).as_bytes()).and_then(|one| model.snapshotter.request(one))
     };
@@ -353,4 +397,25 @@ fn bad_requests_are_refused_and_waiting_ones_are_bounded() {
     assert!(results.position(|result| result.is_err()).is_some_and(|accepted| accepted > 50));
     assert_eq!(request(r#""table":"public.items","stop":true"#), Ok(()));
     assert!(model.snapshotter.next_read(Duration::ZERO).is_none());
+}
+
+#[test]
+fn a_stale_table_is_only_reported_where_a_snapshot_would_surprise() {
+    let stage = |settings: &[(&str, &str)], state: State| {
+        let mut options = SnapshotOptions::default();
+        settings.iter().for_each(|(name, value)| super::SETTINGS.find(name).unwrap().set(&mut options, value).unwrap());
+        let mut snapshotter = started(&options, state, &[captured("items")], true);
+        snapshotter.mark_stale(OID, Cause::Default);
+        let stage = snapshotter.state.stale()[&OID].1;
+        assert_eq!(snapshotter.next_read(Duration::ZERO).is_some(), stage == Stage::Rows);
+        snapshotter.request(Request { resync: true, ..Request::default() }).unwrap();
+        assert_eq!(snapshotter.state.stale()[&OID].1, Stage::Rows);
+        stage
+    };
+    let (earlier, held) = (|| State::decode(r#"{"versions":{},"jobs":{}}"#).unwrap(), Stage::Held(Hold::Mode));
+    assert_eq!(stage(&[], State::new()), Stage::Rows);
+    assert_eq!(stage(&[], earlier()), held);
+    assert_eq!(stage(&[("snapshot.mode", "no_data")], State::new()), held);
+    assert_eq!(stage(&[("resync.mode", "report")], State::new()), held);
+    assert_eq!(stage(&[("resync.mode", "always"), ("snapshot.mode", "no_data")], earlier()), Stage::Rows);
 }

@@ -53,12 +53,14 @@ struct Entry {
     xid: u32,
     columns: Arc<[Column]>,
     change: Change,
+    /// Whether its new row was withheld from the topic, so that a chunk has to contain it.
+    is_withheld: bool,
     bytes: usize,
 }
 
 impl Window {
     /// Returns false if not even the transaction's id could be kept.
-    pub(super) fn record(&mut self, xid: u32, columns: &[Column], change: &Change) -> bool {
+    pub(super) fn record(&mut self, xid: u32, columns: &[Column], change: &Change, is_withheld: bool) -> bool {
         if self.visibility.as_ref().is_some_and(|seen| seen.sees(xid)) || self.dropped.last() == Some(&xid) {
             return true;
         }
@@ -75,7 +77,7 @@ impl Window {
             }
         }
         let shared = self.entries.last().filter(|last| *last.columns == *columns).map(|last| Arc::clone(&last.columns));
-        self.entries.push(Entry { xid, columns: shared.unwrap_or_else(|| columns.into()), change, bytes });
+        self.entries.push(Entry { xid, columns: shared.unwrap_or_else(|| columns.into()), change, is_withheld, bytes });
         self.bytes += bytes;
         true
     }
@@ -88,19 +90,20 @@ impl Window {
         self.visibility = Some(visibility.clone());
     }
 
-    pub(super) fn changes(&self) -> impl Iterator<Item = (&[Column], &Change)> {
-        self.entries.iter().map(|entry| (&*entry.columns, &entry.change))
+    pub(super) fn published_changes(&self) -> impl Iterator<Item = (&[Column], &Change)> {
+        self.entries.iter().filter(|entry| !entry.is_withheld).map(|entry| (&*entry.columns, &entry.change))
     }
 
-    /// Updates the rows that were changed, and removes those that were deleted or got another key. Returns `None` if
-    /// that is not possible, or if the chunk was read for the row `moved` and does not see its move yet. The rows must
-    /// then be discarded.
+    /// Updates the rows that were changed, removes those that were deleted or got another key, and adds the withheld
+    /// ones that the chunk `covers`. Returns `None` if that is not possible, or if the chunk was read for the row `moved`
+    /// and does not see its move yet. The rows must then be discarded.
     pub(super) fn apply(
         &self,
         columns: &[Column],
         key: &[usize],
         rows: &mut Vec<Vec<Cell>>,
         moved: Option<&Key>,
+        covers: impl Fn(&RowKey) -> bool,
     ) -> Option<()> {
         if !self.dropped.is_empty() || self.entries.is_empty() {
             return self.dropped.is_empty().then_some(());
@@ -113,7 +116,7 @@ impl Window {
             let sources = columns.iter().map(|column| sent.iter().position(|other| other == column));
             let sources = sources.collect::<Option<Vec<_>>>().filter(|sources| sources.len() == sent.len())?;
             let key: Vec<usize> = key.iter().map(|index| sources[*index]).collect();
-            for Entry { change, .. } in entries {
+            for Entry { change, is_withheld, .. } in entries {
                 match (change, keys(change, &key)?) {
                     (Change::Update { new, .. }, (Some(old_key), Some(new_key))) if old_key == new_key => {
                         let Some(index) = by_key.get(&old_key) else { continue };
@@ -125,6 +128,14 @@ impl Window {
                     (_, (old_key, new_key)) => {
                         let removed = old_key.iter().chain(&new_key).filter_map(|key| by_key.remove(key));
                         removed.for_each(|index| rows[index].clear());
+                        if let Change::Insert { new } | Change::Update { new, .. } = change
+                            && let Some(new_key) = new_key.filter(|key| *is_withheld && covers(key))
+                        {
+                            let cell =
+                                |source: &usize| new.get(*source).filter(|cell| **cell != Cell::Unchanged).cloned();
+                            by_key.insert(new_key, rows.len());
+                            rows.push(sources.iter().map(cell).collect::<Option<_>>()?);
+                        }
                     }
                 }
             }

@@ -231,7 +231,7 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
 
     async fn wake(&mut self, wakeup: Wakeup) -> Result<(), Ended> {
         let Some(changes) = &mut self.changes else { return Ok(()) };
-        changes.wake(wakeup, &mut self.writer).await
+        changes.wake(wakeup, self.reader.session().catalog_horizon(), &mut self.writer).await
     }
 
     async fn tick(&mut self) -> Result<(), Ended> {

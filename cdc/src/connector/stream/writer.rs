@@ -269,8 +269,12 @@ impl<'a, P: Publisher> Writer<'a, P> {
         self.liveness.warn_if_slow(self.publisher.partition_count(topic)).await.map_err(not_committed)
     }
 
+    /// The cluster's client, if the publisher has one.
+    pub(super) fn client(&self) -> Option<pillion_client::Client> {
+        self.publisher.client().cloned()
+    }
+
     /// The current id of each topic, which changes when the topic is recreated. Missing topics are created.
-    #[allow(dead_code, reason = "for resynchronization")]
     pub(super) async fn topic_ids(&mut self, topics: &[Arc<str>]) -> Result<Vec<Option<u128>>, Ended> {
         self.liveness.warn_if_slow(self.publisher.topic_ids(topics)).await.map_err(not_committed)
     }

@@ -209,6 +209,10 @@ impl Publisher for KafkaPublisher {
         self.topics.ids(topics).await
     }
 
+    fn client(&self) -> Option<&Client> {
+        Some(&self.client)
+    }
+
     async fn partition_count(&mut self, topic: &str) -> Result<usize, PublishError> {
         self.topics.partitions_of(topic).await
     }

@@ -1,35 +1,34 @@
 //! The snapshots of a session: connects the state machine in [`crate::capture::snapshot`] to a task that reads chunks,
 //! and reports their progress.
 
+mod detector;
 mod query;
 mod reader;
+pub(crate) mod sweep;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::ReplicationError;
-use crate::capture::SelectedColumns;
-pub(crate) use crate::capture::snapshot::Chunk;
+pub(crate) use crate::capture::snapshot::{Chunk, NO_KEY};
 use crate::capture::snapshot::{Notice, REQUEST_PREFIX, Read, Request, Snapshotter, State};
-use crate::catalog::CapturedTables;
+use crate::catalog::CapturedTable;
 use crate::config::ConnectorConfig;
-use crate::postgres::pgoutput::{Change, Column};
-use crate::postgres::{PostgresUrl, TableName};
-use crate::status::TableSnapshotState;
-use reader::{Outcome, WATERMARK_PREFIX};
+use crate::postgres::{Lsn, PostgresUrl};
+use crate::status::{StaleState, Staleness, TableSnapshotState};
+use detector::Detector;
+use reader::{Outcome, START, WATERMARK_PREFIX};
 pub(crate) use reader::{Reader, emit_statement};
-
-/// The cause and the fix for a table that cannot be snapshotted.
-pub(crate) const NO_KEY: &str = "it has no primary key or unique index on published NOT NULL columns, other than masked or excluded ones outside the record key. Add one";
 
 /// Dropping it ends the reading task and closes its connection.
 pub(crate) struct Snapshots {
     config: ConnectorConfig,
     snapshotter: Snapshotter,
-    tables: watch::Receiver<CapturedTables>,
+    detector: Detector,
     started: Instant,
     /// The start of this session's watermarks, which end with the read's id.
     nonce: String,
@@ -47,7 +46,6 @@ impl Snapshots {
         url: &PostgresUrl,
         state: Option<&str>,
         is_taken_over: bool,
-        mut tables: watch::Receiver<CapturedTables>,
     ) -> Result<Snapshots, ReplicationError> {
         let unreadable =
             "the snapshot state in the progress record cannot be read. If a newer pillion wrote it, run that one";
@@ -59,21 +57,40 @@ impl Snapshots {
                 "the slot was taken over, so existing rows are not published. Use `pillion cdc snapshot` if the previous connector had not finished its snapshot"
             );
         }
-        let snapshotter = Snapshotter::new(
-            options,
-            stored.unwrap_or_default().for_topics(&config.capture),
-            &tables.borrow_and_update(),
-            is_taken_over,
-        );
+        let snapshotter =
+            Snapshotter::new(options, stored.unwrap_or_else(State::new).for_topics(&config.capture), is_taken_over);
         let nonce = format!("{:032x}:", rand::random::<u128>());
         let ((reads, orders), (results, outcomes)) = (mpsc::channel(1), mpsc::channel(2));
         let mut task = JoinSet::new();
         task.spawn(Reader::new(config, url, options.chunk_rows_max).run(nonce.clone(), orders, results));
-        let (config, started) = (config.clone(), Instant::now());
-        let mut snapshots =
-            Snapshots { config, snapshotter, tables, started, nonce, reads, outcomes, reading: None, _task: task };
-        snapshots.report();
-        Ok(snapshots)
+        let (detector, config, started) = (Detector::new(config, url), config.clone(), Instant::now());
+        Ok(Snapshots { config, snapshotter, detector, started, nonce, reads, outcomes, reading: None, _task: task })
+    }
+
+    pub(crate) fn snapshotter(&self) -> &Snapshotter {
+        &self.snapshotter
+    }
+
+    /// Changes the state machine, and reports the result.
+    pub(crate) fn update<T>(&mut self, change: impl FnOnce(&mut Snapshotter) -> T) -> T {
+        let result = change(&mut self.snapshotter);
+        self.report();
+        result
+    }
+
+    /// See [`Snapshotter::set_tables`].
+    pub(crate) fn set_tables(&mut self, tables: &[CapturedTable], used: &BTreeSet<u32>) {
+        for table in self.snapshotter.set_tables(tables, used) {
+            self.detector.check(table, &mut self.snapshotter);
+        }
+        self.report();
+    }
+
+    /// The last list of tables reflects every transaction before `horizon`.
+    pub(crate) fn set_horizon(&mut self, horizon: u32) {
+        if !self.detector.has_doubts() {
+            self.snapshotter.set_horizon(horizon);
+        }
     }
 
     /// Whether logical messages with this prefix are for [`message`](Self::message).
@@ -85,37 +102,21 @@ impl Snapshots {
     pub(crate) async fn step(&mut self) {
         self.start_read();
         let retry_at = self.snapshotter.retry_at().filter(|_| self.reading.is_none());
-        let started = self.started;
+        let (started, horizon) = (self.started, self.snapshotter.state().horizon());
         tokio::select! {
             Some(outcome) = self.outcomes.recv() => self.take(outcome),
-            Ok(()) = self.tables.changed() => self.snapshotter.set_tables(&self.tables.borrow_and_update()),
+            Some(finding) = self.detector.next(horizon) => self.detector.take(finding, &mut self.snapshotter),
             () = async { tokio::time::sleep_until(started + retry_at.unwrap_or(Duration::ZERO)).await }, if retry_at.is_some() => {}
             else => std::future::pending().await,
         }
         self.report();
     }
 
-    /// Takes an unpublished change of the captured table `oid`, and returns whether `snapshot.mode` publishes it.
-    pub(crate) fn change(&mut self, name: &TableName, oid: u32, columns: &[Column], xid: u32, change: &Change) -> bool {
-        self.refresh_tables();
-        let is_published = self.snapshotter.change(name, oid, columns, xid, change);
-        self.report();
-        is_published
-    }
-
-    /// Takes an unpublished change of a relation that was not captured when it was written.
-    pub(crate) fn not_captured(&mut self, oid: u32) {
-        self.refresh_tables();
-        self.snapshotter.missed_changes(oid);
-        self.report();
-    }
-
     /// Takes a transactional message that the progress does not cover yet. A watermark may yield a chunk, which has to be
     /// committed whole, and together with the new state.
-    pub(crate) fn message(&mut self, prefix: &str, content: &[u8]) -> Option<Chunk> {
-        self.refresh_tables();
+    pub(crate) fn message(&mut self, prefix: &str, content: &[u8], lsn: Lsn) -> Option<Chunk> {
         let chunk = match prefix {
-            WATERMARK_PREFIX => self.watermark(content),
+            WATERMARK_PREFIX => self.watermark(content, lsn),
             REQUEST_PREFIX => {
                 self.request(content);
                 None
@@ -126,18 +127,13 @@ impl Snapshots {
         chunk
     }
 
-    /// The state for the progress record, if it has changed. It must be part of the next commit.
-    pub(crate) fn take_state(&mut self) -> Option<String> {
-        self.snapshotter.take_state()
-    }
-
-    /// Sets the columns that are stored with the snapshots' state.
-    pub(crate) fn set_selected_columns(&mut self, columns: SelectedColumns) {
-        self.snapshotter.set_selected_columns(columns);
-    }
-
-    fn watermark(&mut self, content: &[u8]) -> Option<Chunk> {
-        let id = std::str::from_utf8(content.strip_prefix(self.nonce.as_bytes())?).ok()?.parse().ok()?;
+    fn watermark(&mut self, content: &[u8], lsn: Lsn) -> Option<Chunk> {
+        let content = std::str::from_utf8(content.strip_prefix(self.nonce.as_bytes())?).ok()?;
+        if let Some(id) = content.strip_prefix(START) {
+            self.snapshotter.started(id.parse().ok()?, lsn);
+            return None;
+        }
+        let id = content.parse().ok()?;
         // The task sends the rows before it commits their watermark.
         while let Ok(outcome) = self.outcomes.try_recv() {
             self.take(outcome);
@@ -159,12 +155,6 @@ impl Snapshots {
         match result {
             Ok(()) => tracing::info!(%table, "snapshot request received"),
             Err(reason) => tracing::warn!(%table, "snapshot request ignored: {reason}"),
-        }
-    }
-
-    fn refresh_tables(&mut self) {
-        if self.tables.has_changed().unwrap_or(false) {
-            self.snapshotter.set_tables(&self.tables.borrow_and_update());
         }
     }
 
@@ -210,8 +200,18 @@ impl Snapshots {
                     tracing::warn!(%table, "the snapshot was not completed: {reason}");
                     counters.set_snapshot_state(TableSnapshotState::Stopped);
                 }
+                Notice::Stale(stale) => match (counters.set_stale(stale.clone()), stale) {
+                    (previous, stale) if previous == stale => {}
+                    (_, Some(Staleness { state: StaleState::Resynchronizing, reason })) => {
+                        tracing::warn!(%table, "the table is being resynchronized: {reason}")
+                    }
+                    (_, Some(Staleness { reason, .. })) => {
+                        tracing::warn!(%table, "the table's records may differ from its rows: {reason}")
+                    }
+                    (_, None) => tracing::info!(%table, "the table is no longer stale"),
+                },
                 Notice::Blocked(reason) => {
-                    tracing::warn!(%table, "the snapshot is blocked and will be retried, while changes are still published: {reason}");
+                    tracing::warn!(%table, "the snapshot is blocked and will be retried: {reason}");
                     counters.set_snapshot_state(TableSnapshotState::Blocked);
                 }
             }

@@ -68,6 +68,28 @@ pub(super) fn begin(table: &CapturedTable, index: &UniqueIndex) -> String {
     )
 }
 
+/// Returns the bytes that the table `oid` and its partitions take, without indexes.
+pub(super) fn size(oid: u32) -> String {
+    format!(
+        "select coalesce(sum(pg_table_size(oid)), 0) from (select {oid}::oid union select relid from pg_partition_tree({oid})) tree (oid)"
+    )
+}
+
+/// Returns whether the relation `oid` has no pages, and its partition constraint.
+pub(super) fn describe_partition(oid: u32) -> String {
+    format!("select pg_relation_size({oid}) = 0, coalesce(pg_get_partition_constraintdef({oid}), 'true')")
+}
+
+/// Returns a row if one of the first rows of the relation `oid` is older than the transaction `horizon`. The role may
+/// have no privileges on a partition, so it is read through its table.
+pub(super) fn old_row(table: &CapturedTable, oid: u32, constraint: &str, horizon: u32) -> String {
+    format!(
+        "select from (select xmin as writer from {} where tableoid = {oid} and {constraint} limit 10000) rows
+        where age(writer) > age('{horizon}'::xid) limit 1",
+        relation(table)
+    )
+}
+
 fn relation(table: &CapturedTable) -> String {
     format!("{}{}", if table.is_partitioned { "" } else { "only " }, table.details.name.quoted())
 }

@@ -8,17 +8,20 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::query::{self, KeyColumn};
 use crate::capture::CaptureOptions;
+use crate::capture::Probe;
 use crate::capture::snapshot::{
     CHUNK_BYTES_MAX, Failure, Read, Rows, Visibility, Wait, column_indexes, row_bytes, scan_index, stored_key,
 };
 use crate::catalog::CapturedTable;
 use crate::config::ConnectorConfig;
-use crate::postgres::PostgresUrl;
 use crate::postgres::pgoutput::Cell;
 use crate::postgres::quoting::literal;
 use crate::postgres::walsender::{RowReader, WalsenderError};
+use crate::postgres::{Lsn, PostgresUrl};
 
 pub(super) const WATERMARK_PREFIX: &str = "pillion.watermark";
+/// Precedes the read's id in the watermark of a scan's start.
+pub(super) const START: &str = "start:";
 /// The rows of a table's first chunk. Later chunks are sized by the bytes per row, up to the maximum.
 const FIRST_ROWS: usize = 256;
 const ROWS_MAX: usize = 8192;
@@ -85,12 +88,12 @@ impl Reader {
                 }
             };
             let work = async {
+                if read.marks_start {
+                    self.mark(&format!("{nonce}{START}{}", read.id)).await?;
+                }
                 let rows = self.read(&read).await?;
                 let _ = outcomes.send((read.id, Ok(rows))).await;
-                let mut connection = self.connect().await?;
-                connection.rows(&emit_statement(WATERMARK_PREFIX, &format!("{nonce}{}", read.id))).await?;
-                self.connection = Some(connection);
-                Ok(())
+                self.mark(&format!("{nonce}{}", read.id)).await
             };
             let result = timeout(RESPONSE_TIMEOUT, work).await;
             if let Err(failure) = result.unwrap_or_else(|_| Err(Failure::Other("the server does not respond".into()))) {
@@ -106,9 +109,63 @@ impl Reader {
         }
     }
 
+    /// Runs statements outside a chunk's transaction.
+    async fn rows(&mut self, statements: &str) -> Result<Vec<Vec<Cell>>, Failure> {
+        let mut connection = self.connect().await?;
+        let rows = connection.rows(statements).await?;
+        self.connection = Some(connection);
+        Ok(rows)
+    }
+
+    /// Commits a watermark.
+    pub(super) async fn mark(&mut self, content: &str) -> Result<(), Failure> {
+        self.rows(&emit_statement(WATERMARK_PREFIX, content)).await.map(drop)
+    }
+
+    /// A position after every commit so far.
+    pub(crate) async fn wal_end(&mut self) -> Result<Lsn, Failure> {
+        let rows = self.rows("select pg_current_wal_insert_lsn()").await?;
+        rows.first()
+            .and_then(|row| text(row, 0).parse().ok())
+            .ok_or_else(|| Failure::Other("the server's WAL position cannot be read".into()))
+    }
+
+    /// The first of `probes` that does not hold. `horizon` is the transaction before which a row counts as old.
+    pub(super) async fn probe(
+        &mut self,
+        table: &CapturedTable,
+        probes: &[Probe],
+        horizon: u32,
+    ) -> Result<Option<Probe>, Failure> {
+        for probe in probes {
+            let (Probe::IsEmpty(oid) | Probe::HasOldRow(oid)) = *probe;
+            let partition = self.rows(&query::describe_partition(oid)).await?.pop().unwrap_or_default();
+            let holds = match probe {
+                Probe::IsEmpty(_) => text(&partition, 0) == "t",
+                Probe::HasOldRow(_) => {
+                    !self.rows(&query::old_row(table, oid, &text(&partition, 1), horizon)).await?.is_empty()
+                }
+            };
+            if !holds {
+                return Ok(Some(*probe));
+            }
+        }
+        Ok(None)
+    }
+
     /// Reads one chunk in one short transaction.
     pub(crate) async fn read(&mut self, read: &Read) -> Result<Rows, Failure> {
-        let (mut connection, oid) = (self.connect().await?, read.table.details.oid);
+        let oid = read.table.details.oid;
+        if let Some(limit) = read.table_bytes_max
+            && self
+                .rows(&query::size(oid))
+                .await?
+                .iter()
+                .any(|row| text(row, 0).parse().is_ok_and(|bytes: u64| bytes > limit))
+        {
+            return Err(Failure::TooLarge);
+        }
+        let mut connection = self.connect().await?;
         match read.wait {
             Wait::Nothing => {}
             Wait::Writers(limit) => wait_for_writers(&mut connection, oid, limit).await?,

@@ -91,6 +91,10 @@ impl ReplicationSession for PostgresSession {
         self.watchdog.captured_tables()
     }
 
+    fn catalog_horizon(&self) -> Option<u32> {
+        self.watchdog.catalog_horizon()
+    }
+
     async fn other_message_publisher(&mut self) -> Result<Option<String>, ReplicationError> {
         if self.has_message_lock {
             return Ok(None);

@@ -77,7 +77,7 @@ impl TableWatch {
             return Err(not_ready(&problems));
         }
         if !self.has_started {
-            for warning in captured::warnings(client, config, self.tracker.tables()).await.map_err(of_control)? {
+            for warning in captured::warnings(config, self.tracker.tables()) {
                 tracing::warn!(target: LOG_TARGET, "{warning}");
             }
             self.has_started = true;
@@ -110,6 +110,11 @@ impl TableWatch {
             _ => return Ok(()),
         }
         setup::create_capture(control, config, tables, &chosen, None).await.map_err(of_control)
+    }
+
+    /// A transaction id such that the list that was sent last reflects every earlier transaction.
+    pub(super) fn horizon(&self) -> Option<u32> {
+        self.tracker.horizon().filter(|_| !self.is_unchecked)
     }
 
     /// The periodic check, which is one query while the catalogs stay the same. Returns why the session has to end.

@@ -104,6 +104,11 @@ impl Watchdog {
         self.shared.captured.clone()
     }
 
+    /// `None` while the tables are being checked.
+    pub(super) fn catalog_horizon(&self) -> Option<u32> {
+        self.shared.tables.as_ref()?.try_lock().ok()?.horizon()
+    }
+
     /// The slot of the connector that holds the lock for emitted messages.
     pub(super) async fn message_publisher(&mut self) -> Result<Option<String>, ReplicationError> {
         self.request(Request::MessagePublisher).await

@@ -50,7 +50,7 @@ pub(super) struct Snapshot {
 
 impl Snapshot {
     pub(super) fn execute(self) -> Result<()> {
-        let config = self.connector()?;
+        let config = table_connector(&self.source, &self.configuration, std::slice::from_ref(&self.table))?;
         let Snapshot { table, from, to, stop, json, .. } = self;
         let slot = &config.slot;
         let report = match (json, stop) {
@@ -68,26 +68,31 @@ impl Snapshot {
             Ok(writeln!(std::io::stdout(), "{report}")?)
         })
     }
+}
 
-    /// The configuration's table connector. Without a file, `--postgres` is enough to address the default one.
-    fn connector(&self) -> Result<ConnectorConfig> {
-        let parts = Parts { broker: false, connector: true };
-        let layers = self.configuration.layers(parts, |layers| {
-            self.source.add_to(layers);
-            if self.configuration.config.is_none() {
-                layers.add_default(config::CAPTURE, "tables");
-                layers.add_default(config::TABLE_INCLUDE_LIST, &self.table.to_string());
-            }
-        });
-        print_warnings(&layers)?;
-        let mut chosen = listed(Configuration::read(layers, parts)?, "default".to_owned());
-        chosen.retain(|one| one.config.capture.is_enabled());
-        if chosen.is_empty() {
-            bail!(
-                "the configuration has no connector with capture=tables. To publish an outbox's rows again, run `pillion outbox republish`"
-            );
+/// The configuration's table connector. Without a file, `--postgres` is enough to address the default one about `tables`.
+pub(super) fn table_connector(
+    source: &SourceFlags,
+    configuration: &ConfigurationFlags,
+    tables: &[TableName],
+) -> Result<ConnectorConfig> {
+    let parts = Parts { broker: false, connector: true };
+    let layers = configuration.layers(parts, |layers| {
+        source.add_to(layers);
+        if configuration.config.is_none() {
+            let list = tables.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+            layers.add_default(config::CAPTURE, "tables");
+            layers.add_default(config::TABLE_INCLUDE_LIST, if list.is_empty() { ".*" } else { &list });
         }
-        let one = ConnectorsFlags::only(chosen)?;
-        check_database(&self.source, &one).map(|()| one.config)
+    });
+    print_warnings(&layers)?;
+    let mut chosen = listed(Configuration::read(layers, parts)?, "default".to_owned());
+    chosen.retain(|one| one.config.capture.is_enabled());
+    if chosen.is_empty() {
+        bail!(
+            "the configuration has no connector with capture=tables. To publish an outbox's rows again, run `pillion outbox republish`"
+        );
     }
+    let one = ConnectorsFlags::only(chosen)?;
+    check_database(source, &one).map(|()| one.config)
 }

@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
-use indicatif::{ProgressBar, ProgressStyle};
-use parking_lot::Mutex;
-use pillion_cdc::outbox::{self, Audit as Findings, AuditOptions, AuditStage, AuditedEvent};
+use pillion_cdc::outbox::{self, Audit as Findings, AuditOptions, AuditedEvent};
 use serde_json::{Map, Value, json};
 
+use crate::cli::audit_progress::AuditProgress;
 use crate::cli::cluster::Cluster;
 use crate::cli::connectors::{Chosen, ConnectorsFlags};
 use crate::cli::duration;
@@ -98,28 +97,8 @@ fn parse_since(text: &str) -> Result<i64, String> {
 async fn audit(one: &Chosen, options: &AuditOptions) -> Result<Findings> {
     // The audit itself retries a refused connection.
     Cluster::of_connector(&one.config).connect().await?.shutdown().await;
-    let bar = ProgressBar::no_length().with_style(ProgressStyle::with_template("{spinner} {msg}")?);
-    bar.set_message("waiting for the connector to catch up");
-    bar.enable_steady_tick(Duration::from_millis(100));
-    let style = ProgressStyle::with_template("{msg:14} {wide_bar} {human_pos}/{human_len}, {eta} left")?;
-    let current = Mutex::new(None);
-    let on_progress = |stage, done, total| {
-        if current.lock().replace((stage, total)) != Some((stage, total)) {
-            bar.set_style(style.clone());
-            bar.set_length(total);
-            bar.reset();
-            bar.set_message(match stage {
-                AuditStage::Rows => "reading rows",
-                AuditStage::Topics => "reading topics",
-                AuditStage::Repair => "repairing",
-                _ => "comparing",
-            });
-        }
-        bar.set_position(done);
-    };
-    let findings = outbox::audit(&one.config, options, &on_progress).await;
-    bar.finish_and_clear();
-    Ok(findings?)
+    let progress = AuditProgress::start("waiting for the connector to catch up")?;
+    Ok(outbox::audit(&one.config, options, &|stage, done, total| progress.set(stage, done, total)).await?)
 }
 
 /// The reason for a non-zero exit code.

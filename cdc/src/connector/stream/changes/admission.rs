@@ -144,7 +144,7 @@ impl<'a> Admission<'a> {
             )));
         }
         match is_suspect {
-            true => emitter.register(table, writer).await.err().map(table_problem).transpose(),
+            true => emitter.current_layout(table, writer).await.err().map(table_problem).transpose(),
             false => Ok(None),
         }
     }

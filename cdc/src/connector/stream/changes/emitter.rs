@@ -6,11 +6,12 @@ use std::error::Error;
 
 use pillion_trace_context::causes;
 
+use super::deletes::Created;
 use super::now_micros;
 use super::relations::Target;
 use super::reselect::Reselector;
 use super::schemas::Schemas;
-use crate::capture::{Capture, Change, Layout, Rows, Table, Transaction};
+use crate::capture::{Capture, Change, Layout, Rows, StaleKey, Table, Transaction, describe};
 use crate::catalog::CapturedTable;
 use crate::config::{ConnectorConfig, OnError};
 use crate::connector::error::{ConnectorError, Ended};
@@ -23,7 +24,7 @@ use crate::postgres::{Lsn, PostgresUrl};
 use crate::progress::SourceName;
 use crate::publish::Publisher;
 use crate::router::OutboxEvent;
-use crate::status::TableOperation;
+use crate::status::{TableCounters, TableOperation};
 
 /// The cause for which a change has no records.
 type Reason = Box<dyn Error + Send + Sync>;
@@ -53,6 +54,9 @@ pub(super) struct Emitter<'a> {
     reselector: Reselector<'a>,
     /// The records of the current change.
     records: Vec<OutboxEvent>,
+    /// While a sweep runs, the keys that were created in its topic.
+    pub(super) created: Option<Created>,
+    has_skipped: bool,
 }
 
 impl<'a> Emitter<'a> {
@@ -62,14 +66,63 @@ impl<'a> Emitter<'a> {
         url: &PostgresUrl,
         writer: &mut Writer<'_, P>,
     ) -> Result<Emitter<'a>, Ended> {
-        let (capture, mut schemas) =
-            (Capture::new(&config.capture, url.database(), rand::random()), Schemas::new(config)?);
+        let source = SourceName { system_id: writer.committed().system_id.clone(), slot: config.slot.clone() };
+        let capture =
+            Capture::new(&config.capture, url.database(), rand::random()).of_source(source.transactional_id());
+        let mut schemas = Schemas::new(config)?;
         schemas.register(capture.subjects().collect(), writer).await?;
-        Ok(Emitter { config, capture, schemas, reselector: Reselector::new(config, url), records: Vec::new() })
+        Ok(Emitter {
+            config,
+            capture,
+            schemas,
+            reselector: Reselector::new(config, url),
+            records: Vec::new(),
+            created: None,
+            has_skipped: false,
+        })
     }
 
     pub(super) fn capture(&self) -> &Capture {
         &self.capture
+    }
+
+    /// Whether `on.error` has handled a row since the last call.
+    pub(super) fn take_skipped(&mut self) -> bool {
+        std::mem::take(&mut self.has_skipped)
+    }
+
+    /// The layout of a table as it is now, with its schemas registered.
+    pub(super) async fn current_layout<P: Publisher>(
+        &mut self,
+        table: &CapturedTable,
+        writer: &mut Writer<'_, P>,
+    ) -> Result<Layout, Ended> {
+        let layout =
+            self.capture.layout(&Table { name: &table.name, relation: &describe(table), details: &table.details });
+        let layout = layout.map_err(|error| Ended::Fatal(ConnectorError::other(error)))?;
+        Box::pin(self.schemas.register(layout.subjects().collect(), writer)).await?;
+        Ok(layout)
+    }
+
+    /// Deletes key `index` of a sweep's batch. Returns false if that is not possible.
+    pub(super) async fn stale_key<P: Publisher>(
+        &mut self,
+        layout: &Layout,
+        (index, key): (usize, &StaleKey),
+        counters: &TableCounters,
+        output: &mut Output<'_, '_, P>,
+    ) -> Result<bool, Ended> {
+        self.records.clear();
+        output.position = output.writer.snapshot_row(&output.position, &[Cell::Text(key.bytes.clone())]);
+        // A delete has up to two records.
+        let place = Change { number: 2 * index as u32, ..output.change(Rows::Read(&[])) };
+        if output.writer.refusal(&output.position).is_some()
+            || self.capture.delete(layout, key, (&place, output.transaction), now_micros(), &mut self.records).is_err()
+        {
+            return Ok(false);
+        }
+        counters.add(TableOperation::Delete, 1);
+        self.send(output).await.map(|()| true)
     }
 
     /// Publishes a change of a captured table.
@@ -81,8 +134,7 @@ impl<'a> Emitter<'a> {
     ) -> Result<(), Ended> {
         let mut partitions = 1;
         if matches!(change, pgoutput::Change::Truncate) {
-            if let Some(reason) = self.skipped_truncate(target) {
-                tracing::warn!(table = %output.position.table, "a TRUNCATE is not published, so consumers keep the removed rows: {reason}");
+            if self.skips_truncate(target) {
                 return Ok(());
             }
             let topic = self.config.capture.topic(&target.name).into();
@@ -106,6 +158,16 @@ impl<'a> Emitter<'a> {
                 {
                     Box::pin(output.writer.send_metadata(begin)).await?;
                 }
+                if let Some(created) = self.created.as_mut().filter(|created| created.topic == *layout.topic()) {
+                    // An update of the key ends with the record of the new one.
+                    let is_created = operation == TableOperation::Create
+                        || (operation == TableOperation::Update && self.records.len() > 1);
+                    self.records
+                        .last()
+                        .and_then(|record| record.key.as_ref())
+                        .filter(|_| is_created)
+                        .inspect(|key| created.insert(key));
+                }
                 self.send(output).await?;
                 output.transaction.count(&layout, &change);
                 target.counters.add(operation, 1);
@@ -123,7 +185,7 @@ impl<'a> Emitter<'a> {
         change: &pgoutput::Change,
         output: &mut Output<'_, '_, P>,
     ) -> Result<(), Ended> {
-        if matches!(change, pgoutput::Change::Truncate) && self.skipped_truncate(target).is_some() {
+        if matches!(change, pgoutput::Change::Truncate) && self.skips_truncate(target) {
             return Ok(());
         }
         let (mut layout, change) = (self.take_layout(target, output.writer).await?, output.change(Rows::of(change, 1)));
@@ -155,21 +217,9 @@ impl<'a> Emitter<'a> {
         Ok(())
     }
 
-    /// Registers the schemas that the table's records have now.
-    pub(super) async fn register<P: Publisher>(
-        &mut self,
-        table: &CapturedTable,
-        writer: &mut Writer<'_, P>,
-    ) -> Result<(), Ended> {
-        self.take_layout(&mut Target::of(table), writer).await.map(drop)
-    }
-
-    /// The reason for which a truncate of the relation is not published, if there is one.
-    fn skipped_truncate(&self, target: &Target) -> Option<&'static str> {
-        if target.is_partition {
-            return Some("it empties only one partition of the captured table");
-        }
-        (!self.config.capture.publishes_truncates()).then_some("skipped.operations includes t, or flatten=true is set")
+    /// Whether a truncate of the relation has no record, because of the options or because it empties only one partition.
+    pub(super) fn skips_truncate(&self, target: &Target) -> bool {
+        target.is_partition || !self.config.capture.publishes_truncates()
     }
 
     /// Takes the target's layout, which is built if it has none. The caller puts it back unless the session ends.
@@ -237,6 +287,7 @@ impl<'a> Emitter<'a> {
         output: &mut Output<'_, '_, P>,
     ) -> Result<(), Ended> {
         let (position, ConnectorConfig { slot, dead_letter_topic: topic, .. }) = (&output.position, self.config);
+        self.has_skipped = true;
         let is_final = output.writer.refusal(position).is_some_and(|refusal| refusal.is_final);
         match self.config.on_error {
             OnError::Skip => {

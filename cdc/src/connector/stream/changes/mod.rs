@@ -4,21 +4,26 @@
 //! So a position means the same whatever the options are, and a transaction can be resumed after they were edited.
 
 mod admission;
+mod deletes;
 mod emitter;
 mod heartbeat;
 mod relations;
 mod reselect;
 mod schemas;
+mod topics;
 
 use std::sync::Arc;
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, UNIX_EPOCH};
+
+use tokio::time::{Interval, MissedTickBehavior};
 
 use super::reader::Reader;
 use super::writer::Writer;
+use crate::capture::snapshot::{Cause, Snapshotter};
 use crate::capture::{CONTEXT_PREFIX, Transaction};
 use crate::config::{ConnectorConfig, Delivery};
 use crate::connector::error::Ended;
-use crate::connector::row::{ChangeId, RowPosition};
+use crate::connector::row::ChangeId;
 use crate::postgres::pgoutput::{Change, Message, Needed, TableMessage};
 use crate::postgres::walsender::OversizedChange;
 use crate::postgres::{Lsn, TableName};
@@ -26,9 +31,11 @@ use crate::publish::Publisher;
 use crate::source::ReplicationSession;
 use crate::source::chunks::Snapshots;
 use admission::{Admission, table_problem};
+use deletes::Deletes;
 use emitter::{Emitter, Output};
 use heartbeat::Heartbeat;
-use relations::{Relations, Resolved};
+use relations::{Relations, Resolved, Target};
+use topics::Topics;
 
 /// Rows of a chunk after which other tasks get to run, such as the one that reads the next chunk.
 const ROWS_PER_YIELD: usize = 512;
@@ -44,8 +51,13 @@ pub(super) struct ChangeHandler<'a> {
     relations: Relations<'a>,
     emitter: Emitter<'a>,
     snapshots: Snapshots,
+    topics: Topics<'a>,
+    deletes: Deletes<'a>,
     heartbeat: Heartbeat,
     admission: Admission<'a>,
+    tick: Interval,
+    /// The relation of the last message, if that was a description.
+    described: Option<u32>,
     /// The open transaction, unless an earlier session has published all of it.
     transaction: Option<Transaction>,
     /// The end of the previous transaction, or a position between the two.
@@ -59,6 +71,7 @@ pub(super) enum Wakeup {
     Snapshots,
     Heartbeat,
     TablesChanged,
+    Tick,
 }
 
 impl<'a> ChangeHandler<'a> {
@@ -75,11 +88,14 @@ impl<'a> ChangeHandler<'a> {
             config.delivery == Delivery::ExactlyOnce && writer.sent().table_state().is_none_or(str::is_empty);
         let mut emitter = Emitter::start(config, &url, writer).await?;
         let admission = Admission::start(config, selection, is_first_start, &mut emitter, writer).await?;
-        let tables = admission.tables();
         let state = writer.sent().table_state().filter(|state| !state.is_empty());
         // Debezium has snapshotted the tables. After the other two settings, changes may be missing from the topics.
         let is_taken_over = config.slot_start_lsn.is_some() && !config.adopt_slot && !config.accept_timeline;
-        let snapshots = Snapshots::start(config, &url, state, is_taken_over && state.is_none(), tables);
+        let snapshots = Snapshots::start(config, &url, state, is_taken_over && state.is_none());
+        let may_have_gaps =
+            state.is_some() || config.capture.snapshot.reads_tables() || config.adopt_slot || config.accept_timeline;
+        let mut tick = tokio::time::interval(Duration::from_secs(1));
+        tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut handler = ChangeHandler {
             config,
             snapshots: snapshots.map_err(Ended::Session)?,
@@ -87,6 +103,10 @@ impl<'a> ChangeHandler<'a> {
             emitter,
             heartbeat: Heartbeat::start(config),
             admission,
+            topics: Topics::new(config, writer.client(), may_have_gaps),
+            deletes: Deletes::new(config, &url, writer.client().is_some()),
+            tick,
+            described: None,
             transaction: None,
             previous_commit: (writer.sent().commit_lsn > Lsn::ZERO).then_some(slot),
             is_next_unread: false,
@@ -97,21 +117,43 @@ impl<'a> ChangeHandler<'a> {
 
     /// Waits until [`wake`](Self::wake) has something to do. Dropping the future loses nothing.
     pub(super) async fn wakeup(&mut self) -> Wakeup {
+        let has_deletes = self.snapshots.snapshotter().due_deletes().next().is_some();
         tokio::select! {
             biased;
             () = self.admission.due() => Wakeup::TablesChanged,
             () = self.heartbeat.due() => Wakeup::Heartbeat,
             () = self.snapshots.step() => Wakeup::Snapshots,
+            () = self.deletes.due(has_deletes) => Wakeup::Snapshots,
+            _ = self.tick.tick() => Wakeup::Tick,
         }
     }
 
-    pub(super) async fn wake<P: Publisher>(&mut self, wakeup: Wakeup, writer: &mut Writer<'_, P>) -> Result<(), Ended> {
-        self.store_state(writer);
+    /// `horizon` is [`ReplicationSession::catalog_horizon`].
+    pub(super) async fn wake<P: Publisher>(
+        &mut self,
+        wakeup: Wakeup,
+        horizon: Option<u32>,
+        writer: &mut Writer<'_, P>,
+    ) -> Result<(), Ended> {
         match wakeup {
-            Wakeup::Snapshots => Ok(()),
-            Wakeup::Heartbeat => writer.send_metadata(self.emitter.capture().heartbeat(now_micros())).await,
-            Wakeup::TablesChanged => self.check_tables(None, writer).await,
+            Wakeup::Snapshots => {}
+            Wakeup::Heartbeat => writer.send_metadata(self.emitter.capture().heartbeat(now_micros())).await?,
+            Wakeup::TablesChanged => self.check_tables(None, writer).await?,
+            Wakeup::Tick => {
+                horizon
+                    .into_iter()
+                    .filter(|_| !self.admission.is_outdated())
+                    .for_each(|horizon| self.snapshots.set_horizon(horizon));
+                self.topics.check(&mut self.snapshots, writer).await?;
+            }
         }
+        if let Err(ended) = self.deletes.advance(&mut self.snapshots, &mut self.emitter, writer).await {
+            let (reason, oid) = (table_problem(ended)?, self.deletes.last_table());
+            let name = self.snapshots.snapshotter().tables()[&oid].name.clone();
+            self.skip((oid, name), &reason, writer).await?;
+        }
+        self.store_state(writer);
+        Ok(())
     }
 
     /// Handles a message that concerns no table.
@@ -172,7 +214,10 @@ impl<'a> ChangeHandler<'a> {
         writer: &mut Writer<'_, P>,
     ) -> Result<(), Ended> {
         match message {
-            TableMessage::Relation(described) => self.relations.describe(described),
+            TableMessage::Relation(described) => {
+                self.described = Some(described.relation.id);
+                self.relations.describe(described)
+            }
             TableMessage::Change { relation_id, change } => self.change(relation_id, change, reader, writer).await,
             TableMessage::Truncate { relation_ids } => {
                 for relation_id in relation_ids {
@@ -211,6 +256,8 @@ impl<'a> ChangeHandler<'a> {
         writer: &mut Writer<'_, P>,
     ) -> Result<(), Ended> {
         let (name, is_unread) = (self.relations.name(relation_id)?, std::mem::take(&mut self.is_next_unread));
+        // A change that is sent as its table's follows the description of its partition.
+        let described = self.described.take().filter(|_| change != Change::Truncate);
         let (lsn, transaction_id) = (reader.session().row_lsn(), reader.transaction_id());
         let id = name.clone().map(|table| ChangeId { command: change.command(), table, lsn });
         let (position, _) = reader.next_row(name.unwrap_or_default())?;
@@ -234,12 +281,27 @@ impl<'a> ChangeHandler<'a> {
             }
             _ if is_published => {}
             Some(Resolved::Captured(target)) => {
-                let columns = &target.described.relation.columns;
-                if self.snapshots.change(&target.name, target.details.oid, columns, transaction_id, &change) {
+                let (oid, columns) = (target.details.oid, &target.described.relation.columns);
+                let is_skipped_truncate = change == Change::Truncate && self.emitter.skips_truncate(target);
+                let is_sent = self.snapshots.update(|snapshotter| {
+                    let cause = described.and_then(|relation| vanished(self.config, snapshotter, target, relation));
+                    cause
+                        .or(is_skipped_truncate.then_some(Cause::Truncated))
+                        .into_iter()
+                        .for_each(|cause| snapshotter.mark_stale(oid, cause));
+                    snapshotter.change(&target.name, oid, columns, transaction_id, &mut change)
+                });
+                if is_sent {
+                    self.topics.open(&target.name, oid, &mut self.snapshots, output.writer).await?;
                     outcome = self.emitter.change(target, &mut change, &mut output).await;
+                    if self.emitter.take_skipped() {
+                        self.snapshots.update(|snapshotter| snapshotter.row_skipped(oid));
+                    }
                 }
             }
-            Some(Resolved::NotCaptured) | None => self.snapshots.not_captured(relation_id),
+            Some(Resolved::NotCaptured) | None => {
+                self.snapshots.update(|snapshotter| snapshotter.not_captured(relation_id))
+            }
         }
         let position = output.position;
         if let Err(ended) = outcome {
@@ -273,21 +335,27 @@ impl<'a> ChangeHandler<'a> {
         if !Snapshots::is_own_prefix(prefix) || writer.sent().covers(position.commit_lsn, position.ordinal) {
             return Ok(());
         }
-        let chunk = self.snapshots.message(prefix, content);
-        let has_chunk = chunk.is_some();
-        if let Some(chunk) = chunk {
-            let target = self.relations.snapshotted(&chunk.table);
-            let position = RowPosition { table: target.name.to_string().into(), ..position.clone() };
-            let mut output = Output { writer, transaction, open: None, position, lsn: reader.session().row_lsn() };
+        let lsn = reader.session().row_lsn();
+        let mut output = Output { writer, transaction, open: None, position: position.clone(), lsn };
+        let mut has_chunk =
+            self.deletes.watermark(content, &mut self.snapshots, &mut self.emitter, &mut output).await?;
+        if let Some(chunk) = self.snapshots.message(prefix, content, lsn) {
+            let (target, oid) = (self.relations.snapshotted(&chunk.table), chunk.table.details.oid);
+            (output.position.table, output.lsn, has_chunk) = (target.name.to_string().into(), chunk.lsn, true);
             for (index, row) in chunk.rows.into_iter().enumerate() {
+                if index == 0 {
+                    self.topics.open(&target.name, oid, &mut self.snapshots, output.writer).await?;
+                }
                 if let Err(ended) = self.emitter.snapshot_row(target, (index, &row), &mut output).await {
-                    self.skip((chunk.table.details.oid, chunk.table.name.clone()), &table_problem(ended)?, writer)
-                        .await?;
+                    self.skip((oid, chunk.table.name.clone()), &table_problem(ended)?, writer).await?;
                     break;
                 }
                 if (index + 1).is_multiple_of(ROWS_PER_YIELD) {
                     tokio::task::yield_now().await;
                 }
+            }
+            if self.emitter.take_skipped() {
+                self.snapshots.update(|snapshotter| snapshotter.row_skipped(oid));
             }
         }
         // Other connectors' messages stay out of the progress, so that a failover may lose them.
@@ -296,7 +364,7 @@ impl<'a> ChangeHandler<'a> {
 
     /// Puts the snapshots' state into the progress if it has changed, and returns whether it has.
     fn store_state<P: Publisher>(&mut self, writer: &mut Writer<'_, P>) -> bool {
-        self.snapshots.take_state().map(|state| writer.set_table_state(&state)).is_some()
+        self.snapshots.update(Snapshotter::take_state).map(|state| writer.set_table_state(&state)).is_some()
     }
 
     /// Handles records that do not fit the options or the registry. Their table is left out if it still has that form.
@@ -310,7 +378,7 @@ impl<'a> ChangeHandler<'a> {
         if !self.admission.refused().contains_key(&oid) {
             tracing::warn!(%table, "changes from before the table was altered are ignored: {reason}");
         }
-        self.snapshots.not_captured(oid);
+        self.snapshots.update(|snapshotter| snapshotter.not_captured(oid));
         Ok(())
     }
 
@@ -323,7 +391,9 @@ impl<'a> ChangeHandler<'a> {
         self.admission.review(suspect, &mut self.emitter, writer).await?;
         let (tables, status) = (self.admission.tables().borrow().clone(), &self.config.status);
         self.relations.refresh(&tables, self.admission.refused());
-        self.snapshots.set_selected_columns(self.config.capture.selected_columns(&tables));
+        self.topics.set_tables(&tables, &mut self.snapshots).await?;
+        self.snapshots
+            .update(|snapshotter| snapshotter.set_selected_columns(self.config.capture.selected_columns(&tables)));
         status.retain_tables(|name| tables.iter().any(|table| table.name == *name));
         for table in tables.iter() {
             status.table(&table.name, &self.config.capture.topic(&table.name));
@@ -331,6 +401,19 @@ impl<'a> ChangeHandler<'a> {
         self.store_state(writer);
         Ok(())
     }
+}
+
+/// Finds a column or a partition that a change has and the table no longer has. It may have come and gone between two
+/// fingerprints. `relation` is the table or partition that the change was made in.
+fn vanished(config: &ConnectorConfig, snapshotter: &Snapshotter, target: &Target, relation: u32) -> Option<Cause> {
+    let table = snapshotter.tables().get(&target.details.oid)?;
+    if table.is_partitioned && relation != table.details.oid && !table.partitions.contains(&relation) {
+        return Some(Cause::PartitionRemoved);
+    }
+    let mut names = target.described.relation.columns.iter().map(|column| &column.name);
+    names
+        .any(|name| table.details.column(name).is_none() && config.capture.includes(&table.name, name))
+        .then_some(Cause::Columns)
 }
 
 fn now_micros() -> i64 {

@@ -13,7 +13,7 @@ const RUN_ENTRIES: usize = 32_768;
 const FAN_IN: usize = 24;
 
 /// A value that can be written to a run.
-pub(super) trait Entry: Ord + Sized {
+pub(crate) trait Entry: Ord + Sized {
     /// The length of every encoded value, in bytes.
     const SIZE: usize;
 
@@ -23,7 +23,7 @@ pub(super) trait Entry: Ord + Sized {
 }
 
 /// Collects entries.
-pub(super) struct Sorter<T> {
+pub(crate) struct Sorter<T> {
     run_entries: usize,
     buffer: Vec<T>,
     /// Sorted runs, by the number of merges that produced them.
@@ -31,7 +31,7 @@ pub(super) struct Sorter<T> {
 }
 
 /// Returns entries in ascending order.
-pub(super) struct Sorted<T> {
+pub(crate) struct Sorted<T> {
     runs: Vec<Run<T>>,
     /// The first entry of each run, with the run's index.
     heads: BinaryHeap<Reverse<(T, usize)>>,
@@ -45,15 +45,15 @@ enum Run<T> {
 }
 
 impl<T: Entry> Sorter<T> {
-    pub(super) fn new() -> Sorter<T> {
+    pub(crate) fn new() -> Sorter<T> {
         Sorter::with_run_entries(RUN_ENTRIES)
     }
 
-    pub(super) fn with_run_entries(run_entries: usize) -> Sorter<T> {
+    pub(crate) fn with_run_entries(run_entries: usize) -> Sorter<T> {
         Sorter { run_entries, buffer: Vec::new(), levels: Vec::new() }
     }
 
-    pub(super) fn push(&mut self, entry: T) -> io::Result<()> {
+    pub(crate) fn push(&mut self, entry: T) -> io::Result<()> {
         self.buffer.push(entry);
         if self.buffer.len() < self.run_entries {
             return Ok(());
@@ -70,7 +70,7 @@ impl<T: Entry> Sorter<T> {
         Ok(())
     }
 
-    pub(super) fn finish(mut self) -> io::Result<Sorted<T>> {
+    pub(crate) fn finish(mut self) -> io::Result<Sorted<T>> {
         let last = self.take_buffer();
         Sorted::merge(self.levels.into_iter().flatten().chain([last]).collect())
     }
@@ -91,11 +91,11 @@ impl<T: Entry> Sorted<T> {
         Ok(Sorted { runs, heads, taken: 0, total })
     }
 
-    pub(super) fn peek(&self) -> Option<&T> {
+    pub(crate) fn peek(&self) -> Option<&T> {
         self.heads.peek().map(|Reverse((entry, _))| entry)
     }
 
-    pub(super) fn next(&mut self) -> io::Result<Option<T>> {
+    pub(crate) fn next(&mut self) -> io::Result<Option<T>> {
         let Some(mut head) = self.heads.peek_mut() else { return Ok(None) };
         self.taken += 1;
         Ok(Some(match self.runs[head.0.1].next()? {
@@ -104,15 +104,15 @@ impl<T: Entry> Sorted<T> {
         }))
     }
 
-    pub(super) fn next_if(&mut self, condition: impl FnOnce(&T) -> bool) -> io::Result<Option<T>> {
+    pub(crate) fn next_if(&mut self, condition: impl FnOnce(&T) -> bool) -> io::Result<Option<T>> {
         if self.peek().is_some_and(condition) { self.next() } else { Ok(None) }
     }
 
-    pub(super) fn taken(&self) -> u64 {
+    pub(crate) fn taken(&self) -> u64 {
         self.taken
     }
 
-    pub(super) fn total(&self) -> u64 {
+    pub(crate) fn total(&self) -> u64 {
         self.total
     }
 
@@ -154,7 +154,7 @@ impl<T: Entry> Run<T> {
 
 /// The file is unlinked at once, so it disappears however the process ends.
 fn temporary_file() -> io::Result<File> {
-    let path = std::env::temp_dir().join(format!("pillion-audit-{:032x}", rand::random::<u128>()));
+    let path = std::env::temp_dir().join(format!("pillion-sort-{:032x}", rand::random::<u128>()));
     let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(&path)?;
     fs::remove_file(path)?;
     Ok(file)

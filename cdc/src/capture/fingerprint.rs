@@ -1,0 +1,250 @@
+//! A summary of everything that a table's published values depend on, apart from the changes in the WAL.
+//!
+//! Every commit carries one for each table, so it consists of hashes. Columns, enum labels and partitions may be added
+//! without harm. Their counts are therefore stored too, and a comparison hashes only as many of the oldest.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
+use md5::{Digest, Md5};
+use serde::{Deserialize, Serialize};
+
+use super::layout::Layout;
+use super::schema::{Kind, Schema};
+use super::snapshot::Cause;
+use crate::catalog::{CapturedTable, StoredRelation, TypeKind};
+use crate::postgres::pgoutput::Cell;
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "String", try_from = "String")]
+pub(crate) struct Fingerprint {
+    /// A hash of the topic's id; 0 until the topic is known to exist.
+    pub(super) topic: u32,
+    key: u32,
+    /// The published columns' names, forms and masks, and the labels of their enums.
+    form: u32,
+    publication: u32,
+    files: u32,
+    columns_version: u32,
+    last_column: u32,
+    labels: u32,
+    partition_count: u32,
+    partitions: u32,
+}
+
+/// Whether a table's records can still be trusted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Stale(Cause),
+    /// They can if all of these hold.
+    TrustedIf(Vec<Probe>),
+}
+
+/// A question that only the rows can answer, about the relation with this OID.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Probe {
+    /// An attached partition is empty.
+    IsEmpty(u32),
+    /// A relation with a new file has a row that is older than the last check. `VACUUM FULL` keeps such rows, while
+    /// `TRUNCATE` removes them and `ALTER TABLE` writes them again.
+    HasOldRow(u32),
+}
+
+impl Probe {
+    /// The cause if it does not hold.
+    pub(crate) fn cause(self) -> Cause {
+        match self {
+            Probe::IsEmpty(_) => Cause::PartitionAttached,
+            Probe::HasOldRow(_) => Cause::Rewritten,
+        }
+    }
+}
+
+impl Fingerprint {
+    /// `layout` is that of the table's current description.
+    pub(crate) fn new(table: &CapturedTable, layout: &Layout) -> Fingerprint {
+        let limits = Fingerprint {
+            last_column: u32::MAX,
+            labels: u32::MAX,
+            partition_count: u32::MAX,
+            ..Fingerprint::default()
+        };
+        limits.retake(table, layout)
+    }
+
+    pub(crate) fn with_topic(self, topic: u32) -> Fingerprint {
+        Fingerprint { topic, ..self }
+    }
+
+    /// Compares the table with this earlier fingerprint, which reflected every transaction before `horizon`.
+    pub(crate) fn compare(&self, table: &CapturedTable, layout: &Layout, horizon: u32) -> Verdict {
+        let (now, storage) = (self.retake(table, layout), &table.storage);
+        let added: Vec<i16> = published(table, layout)
+            .map(|(number, ..)| number)
+            .filter(|number| u32::from(number.unsigned_abs()) > self.last_column)
+            .collect();
+        let has_new_files = now.files != self.files;
+        // A rewrite stores a new column's default in the rows, and the catalog then no longer shows that it had one.
+        let is_filled = added.iter().any(|number| has_new_files || storage.filled_columns.contains(number));
+        let causes = [
+            (now.key != self.key, Cause::Key),
+            (now.form != self.form, Cause::Columns),
+            (is_filled, Cause::Default),
+            (now.partitions != self.partitions, Cause::PartitionRemoved),
+            (now.publication != self.publication, Cause::Publication),
+        ];
+        if let Some((_, cause)) = causes.into_iter().find(|(applies, _)| *applies) {
+            return Verdict::Stale(cause);
+        }
+        let (known, new) = storage.relations.split_at(storage.relations.len().min(1 + now.partition_count as usize));
+        let has_new_file = |relation: &&StoredRelation| relation.file != 0 && relation.file != relation.oid;
+        let mut probes = Vec::new();
+        // A table that the publication lists by name cannot become unlogged, and its truncates are in the stream.
+        let is_guarded = !table.is_partitioned && table.publication_entry != 0 && storage.streams_truncates;
+        if has_new_files && !(is_guarded && now.columns_version == self.columns_version) {
+            let is_recent = |relation: &&StoredRelation| relation.altered_by.wrapping_sub(horizon).cast_signed() >= 0;
+            probes.extend(
+                known.iter().filter(has_new_file).filter(is_recent).map(|relation| Probe::HasOldRow(relation.oid)),
+            );
+            if probes.is_empty() {
+                return Verdict::Stale(Cause::Rewritten);
+            }
+        }
+        probes.extend(new.iter().filter(has_new_file).map(|relation| Probe::HasOldRow(relation.oid)));
+        if !new.iter().all(|relation| relation.was_created_attached) {
+            probes
+                .extend(new.iter().filter(|relation| relation.file != 0).map(|relation| Probe::IsEmpty(relation.oid)));
+        }
+        Verdict::TrustedIf(probes)
+    }
+
+    /// The current fingerprint of as many columns, labels and partitions as this one has.
+    fn retake(&self, table: &CapturedTable, layout: &Layout) -> Fingerprint {
+        let storage = &table.storage;
+        let (mut form, mut labels) = (layout.options.transforms_signature(&table.name), Vec::<(u32, u32)>::new());
+        for (number, type_id, column) in
+            published(table, layout).filter(|(number, ..)| u32::from(number.unsigned_abs()) <= self.last_column)
+        {
+            // A mask is known by its result, which also covers its salt.
+            let masked = match column.masked(&Cell::Text("sample".into())) {
+                Cell::Text(text) => String::from_utf8_lossy(&text).into_owned(),
+                _ => String::new(),
+            };
+            form += &format!("\0{number}\0{}\0{}\0{masked}", column.name, value_form(&column.schema));
+            labels.extend(storage.labels.get(&innermost_type(table, type_id)).into_iter().flatten());
+        }
+        labels.sort_unstable();
+        labels.dedup();
+        labels.truncate(self.labels as usize);
+        let relations =
+            &storage.relations[..storage.relations.len().min((self.partition_count as usize).saturating_add(1))];
+        let partitions = relations.get(1..).unwrap_or_default();
+        let last_column = table.details.columns.last().map_or(0, |column| column.number.unsigned_abs().into());
+        Fingerprint {
+            topic: self.topic,
+            key: hash(&layout.key_signature()),
+            form: hash(form.as_bytes()).wrapping_add(sum(labels.iter().copied())),
+            publication: storage.publication_version,
+            files: sum(relations.iter().map(|relation| (relation.oid, relation.file))),
+            columns_version: storage.columns_version,
+            last_column,
+            labels: labels.len() as u32,
+            partition_count: partitions.len() as u32,
+            partitions: sum(partitions.iter().map(|partition| (partition.oid, partition.attached_by))),
+        }
+    }
+}
+
+/// The number, the declared type and the mapping of each column that records contain.
+fn published<'a>(
+    table: &'a CapturedTable,
+    layout: &'a Layout,
+) -> impl Iterator<Item = (i16, u32, &'a super::column::Column)> {
+    let columns =
+        layout.columns.iter().enumerate().filter(|(index, column)| column.is_published || layout.key.contains(index));
+    columns.filter_map(|(_, column)| {
+        table.details.column(&column.name).map(|details| (details.number, details.type_id, column))
+    })
+}
+
+/// The part of a schema that decides how a value is written. A wider `varchar` or `numeric` has the same.
+fn value_form(schema: &Schema) -> String {
+    let kind = match &schema.kind {
+        Kind::Array(element) | Kind::Map(element) => format!("[{}]", value_form(element)),
+        Kind::Struct(_) => "struct".to_owned(),
+        Kind::Boolean => "boolean".to_owned(),
+        Kind::Int16 | Kind::Int32 | Kind::Int64 => "integer".to_owned(),
+        Kind::Float32 | Kind::Float64 => "float".to_owned(),
+        Kind::String => "string".to_owned(),
+        Kind::Bytes => "bytes".to_owned(),
+    };
+    let parameters = ["scale", "truncateLength"].map(|name| schema.parameter(name).unwrap_or_default());
+    [kind.as_str(), schema.name.as_deref().unwrap_or_default(), &parameters.join(" ")].join(" ")
+}
+
+/// The type inside any domains and arrays.
+fn innermost_type(table: &CapturedTable, mut id: u32) -> u32 {
+    while let Some(TypeKind::Domain { base: inner, .. } | TypeKind::Array { element: inner, .. }) =
+        table.details.types.get(id).map(|known| &known.kind)
+    {
+        id = *inner;
+    }
+    id
+}
+
+/// The hash that the stored state uses.
+pub(crate) fn hash(bytes: &[u8]) -> u32 {
+    let hash = Md5::digest(bytes);
+    u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]])
+}
+
+/// A hash that does not depend on the order, and is 0 for no pairs.
+fn sum(pairs: impl Iterator<Item = (u32, u32)>) -> u32 {
+    pairs.map(|(one, other)| hash(&(u64::from(one) << 32 | u64::from(other)).to_be_bytes())).fold(0, u32::wrapping_add)
+}
+
+/// The fields as little-endian numbers in base64, without trailing zeroes.
+impl From<Fingerprint> for String {
+    fn from(fingerprint: Fingerprint) -> String {
+        let Fingerprint {
+            topic,
+            key,
+            form,
+            publication,
+            files,
+            columns_version,
+            last_column,
+            labels,
+            partition_count,
+            partitions,
+        } = fingerprint;
+        let numbers =
+            [topic, key, form, publication, files, columns_version, last_column, labels, partition_count, partitions];
+        let bytes = numbers.map(u32::to_le_bytes).concat();
+        STANDARD_NO_PAD.encode(&bytes[..bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)])
+    }
+}
+
+impl TryFrom<String> for Fingerprint {
+    type Error = base64::DecodeError;
+
+    fn try_from(text: String) -> Result<Fingerprint, Self::Error> {
+        let bytes = STANDARD_NO_PAD.decode(text)?;
+        let number = |index: usize| {
+            u32::from_le_bytes(std::array::from_fn(|at| bytes.get(4 * index + at).copied().unwrap_or(0)))
+        };
+        let [topic, key, form, publication, files, columns_version, last_column, labels, partition_count, partitions] =
+            std::array::from_fn(number);
+        Ok(Fingerprint {
+            topic,
+            key,
+            form,
+            publication,
+            files,
+            columns_version,
+            last_column,
+            labels,
+            partition_count,
+            partitions,
+        })
+    }
+}

@@ -1,0 +1,128 @@
+//! Tables whose records may differ from their rows, and the stages of their resynchronization.
+
+use serde::{Deserialize, Serialize};
+
+use crate::postgres::TableName;
+use crate::status::{StaleState, Staleness};
+
+/// The cause and the fix for a table that cannot be snapshotted.
+pub(crate) const NO_KEY: &str = "it has no primary key or unique index on published NOT NULL columns, other than masked or excluded ones outside the record key. Add one";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Stale(pub(crate) Cause, pub(crate) Stage);
+
+/// The event that the WAL does not carry. The stored names are short because every commit may carry thousands.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Cause {
+    /// The table is new to a topic that has records, or some of its changes were not captured.
+    Gap,
+    Key,
+    Columns,
+    Default,
+    Rewritten,
+    Truncated,
+    #[serde(rename = "attached")]
+    PartitionAttached,
+    #[serde(rename = "removed")]
+    PartitionRemoved,
+    Publication,
+    Topic,
+    /// A first snapshot ended early, and it had withheld changes.
+    Unfinished,
+    Request,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Stage {
+    /// The rows are being published.
+    Rows,
+    /// The same, but `on.error` has handled one of them, which would now look deleted.
+    SomeRows,
+    /// The rows are published. Keys whose last record was committed before this LSN are being deleted.
+    Deletes(u64),
+    /// Nothing happens until an operator acts.
+    Held(Hold),
+}
+
+/// The reason for which a table is only reported.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Hold {
+    Mode,
+    Size,
+    Stopped,
+    Skipped,
+    NotUnique,
+    OtherSource,
+    Encoding,
+    Unreadable,
+    Retention,
+}
+
+impl Cause {
+    pub(crate) fn text(self) -> &'static str {
+        match self {
+            Cause::Gap => "the table was replaced, or was not captured for a time",
+            Cause::Key => "the record key has changed",
+            Cause::Columns => "a column, an enum label or a column option has changed",
+            Cause::Default => "a column was added with values for the existing rows",
+            Cause::Rewritten => "the table or a partition was truncated or rewritten",
+            Cause::Truncated => "the table or a partition was truncated",
+            Cause::PartitionAttached => "a partition was attached with rows",
+            Cause::PartitionRemoved => "a partition was detached or dropped",
+            Cause::Publication => "the publication was altered",
+            Cause::Topic => "the topic was deleted or replaced",
+            Cause::Unfinished => "the first snapshot was not completed",
+            Cause::Request => "a resynchronization was requested",
+        }
+    }
+}
+
+impl Stale {
+    pub(crate) fn is_held(self) -> bool {
+        matches!(self.1, Stage::Held(_))
+    }
+
+    /// The state for people. `has_key`: whether a snapshot can read the table.
+    pub(crate) fn describe(self, table: &TableName, has_key: bool) -> Staleness {
+        let (Stale(cause, stage), resync) = (self, format!("`pillion cdc resync {table}`"));
+        let accept = format!("or accept that with `pillion cdc resync --dismiss {table}`");
+        let rebuild = "Delete the topic and rebuild its consumers";
+        let missing = |reason: &str, fix: &str| {
+            format!("Its rows were published again, but deletes may be missing, because {reason}. {fix}, {accept}")
+        };
+        let next = match stage {
+            Stage::Rows | Stage::SomeRows if !has_key => {
+                format!("The table cannot be resynchronized, because {NO_KEY}, {accept}")
+            }
+            Stage::Rows | Stage::SomeRows | Stage::Deletes(_) => {
+                return Staleness { state: StaleState::Resynchronizing, reason: cause.text().to_owned() };
+            }
+            Stage::Held(Hold::Mode) => {
+                format!("Run {resync}. With resync.mode=always, the connector does that by itself")
+            }
+            Stage::Held(Hold::Size) => format!("The table is larger than resync.max.bytes. Run {resync}"),
+            Stage::Held(Hold::Stopped) => format!("Its snapshot was stopped. Run {resync}"),
+            Stage::Held(Hold::Skipped) => missing(
+                "on.error or skipped.operations has left rows unpublished",
+                &format!("Fix that and run {resync}"),
+            ),
+            Stage::Held(Hold::NotUnique) => missing("the record key is not unique", "Give it a unique index"),
+            Stage::Held(Hold::OtherSource) => {
+                missing("the topic has records of another source", "Give the table a topic of its own")
+            }
+            Stage::Held(Hold::Encoding) => missing("the topic has keys in an earlier encoding", rebuild),
+            Stage::Held(Hold::Unreadable) => missing(
+                "the connector may not read the topic",
+                &format!("Allow READ on it, as `pillion acl grant --connector` does, and run {resync}"),
+            ),
+            Stage::Held(Hold::Retention) => missing(
+                "retention has removed records from the topic",
+                "Rebuild its consumers and set cleanup.policy=compact",
+            ),
+        };
+        Staleness { state: StaleState::Reported, reason: format!("{}. {next}", cause.text()) }
+    }
+}

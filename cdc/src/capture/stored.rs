@@ -1,0 +1,259 @@
+//! Interprets the records in a table's topic, which may have been written with other columns, options or software.
+
+use std::collections::BTreeMap;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde_json::value::RawValue;
+
+use super::avro::MismatchError;
+use super::change::Rows;
+use super::envelope::{Row, Slot};
+use super::layout::Layout;
+use super::metadata::Metadata;
+use super::options::DeleteHandling;
+use super::records::write_key;
+use super::schema::{Kind, Schema};
+use super::template::Stored;
+use super::value::Value;
+use crate::postgres::Lsn;
+use crate::postgres::pgoutput::Cell;
+
+pub(super) const RUN_ID_HEADER: &str = "__debezium.context.runId";
+/// The length of the start of a run id that identifies the connector and the table, and the UUID version that says so.
+const SOURCE_LENGTH: usize = 15;
+const SOURCE_VERSION: u8 = b'8';
+
+type Object<'a> = BTreeMap<String, &'a RawValue>;
+
+/// How a stored key relates to those that the table has now.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum KeyForm {
+    /// The values of the key's columns, by index.
+    Current(Vec<(usize, Value<'static>)>),
+    /// It has other fields, so no consumer takes it for a current key.
+    Replaced,
+    /// It may stand for the same row as a current key with other bytes.
+    Reencoded,
+}
+
+/// What a record's value says about its row.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Content {
+    /// The fields that are not null, by name. Equal values have equal texts.
+    Row(Vec<(String, String)>),
+    Deleted,
+    Truncated,
+    /// It has an earlier Avro schema, or another format.
+    Unknown,
+}
+
+/// Who wrote a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// This connector, for this table.
+    Own,
+    /// It does not say, but looks like a record of this table, as those of Debezium and of earlier releases do.
+    Similar,
+    Other,
+}
+
+/// The commit LSN in a record's header `id`.
+pub(crate) fn commit_lsn(id: &[u8]) -> Option<Lsn> {
+    std::str::from_utf8(id).ok()?.split_once(':')?.0.parse().ok()
+}
+
+/// A UUID that starts with a hash of `source`, so that a table's records can be told from those of another source.
+pub(super) fn run_id(source: &str, run: u128) -> String {
+    let (source, run) = (<md5::Md5 as md5::Digest>::digest(source), format!("{run:032x}"));
+    let source = format!("{:032x}", u128::from_be_bytes(source.into()));
+    format!(
+        "{}-{}-{}{}-8{}-{}",
+        &source[..8],
+        &source[8..12],
+        char::from(SOURCE_VERSION),
+        &run[13..16],
+        &run[17..20],
+        &run[20..]
+    )
+}
+
+impl Layout {
+    /// The bytes of every key apart from its values.
+    pub(super) fn key_signature(&self) -> Vec<u8> {
+        let Some(template) = &self.templates.key else { return Vec::new() };
+        match template.subject() {
+            Some(subject) => subject.schema_text().into(),
+            None => template.write(0, |_| Ok::<_, MismatchError>(Value::Null)).unwrap_or_default().into(),
+        }
+    }
+
+    /// Whether no two rows have the same record key.
+    pub(crate) fn has_unique_key(&self) -> bool {
+        let in_key = |name: &String| {
+            self.key.iter().any(|index| self.columns[*index].name == *name)
+                && self.details.column(name).is_some_and(|column| !column.is_nullable)
+        };
+        self.details.unique_indexes.iter().any(|index| index.columns.iter().all(in_key))
+    }
+
+    /// Whether the options give a delete a record.
+    pub(crate) fn publishes_deletes(&self) -> bool {
+        !self.options.skips("d") && self.options.flatten.deletes() != Some(DeleteHandling::Drop)
+    }
+
+    pub(crate) fn key_form(&self, key: &[u8]) -> KeyForm {
+        let decode = |(index, stored): (usize, Stored<'_>)| match stored {
+            Stored::Avro(value) => Some((index, value.into_owned())),
+            Stored::Json(raw) => {
+                Some((index, json_value(&self.columns[index].schema, &serde_json::from_str(raw.get()).ok()?)?))
+            }
+        };
+        if let Some(values) =
+            self.templates.key.as_ref().and_then(|template| template.read(key)?.into_iter().map(decode).collect())
+        {
+            return KeyForm::Current(values);
+        }
+        let is_avro = self.templates.key.as_ref().is_none_or(|template| template.subject().is_some());
+        match (payload(key).flatten(), payload(&self.key_signature()).flatten()) {
+            (Some(stored), Some(current)) if !is_avro && !stored.keys().eq(current.keys()) => KeyForm::Replaced,
+            _ => KeyForm::Reencoded,
+        }
+    }
+
+    /// The key of a whole row.
+    pub(crate) fn key_of(&self, row: &[Cell]) -> Option<Bytes> {
+        write_key(self, self.templates.key.as_ref()?, Rows::Read(row).images()[1]?).ok()
+    }
+
+    /// A stored key as JSON without its schema, or in hexadecimal.
+    pub(crate) fn key_text(&self, key: &[u8]) -> String {
+        if let Some(fields) = payload(key).flatten() {
+            return serde_json::to_string(&fields).unwrap_or_default();
+        }
+        let KeyForm::Current(values) = self.key_form(key) else {
+            return key.iter().map(|byte| format!("{byte:02x}")).collect();
+        };
+        let value = |index| {
+            values.iter().find(|(other, _)| *other == index).map(|(_, value)| value.clone()).ok_or(MismatchError)
+        };
+        String::from_utf8_lossy(&self.templates.plain_key.write(0, value).unwrap_or_default()).into_owned()
+    }
+
+    /// `header` finds a header by name.
+    pub(crate) fn origin<'h>(&self, header: impl Fn(&str) -> Option<&'h [u8]>, value: &[u8]) -> Origin {
+        if let Some(source) = header(RUN_ID_HEADER)
+            .and_then(|id| id.get(..SOURCE_LENGTH))
+            .filter(|source| source.last() == Some(&SOURCE_VERSION))
+        {
+            return if self.run_id.starts_with(source) { Origin::Own } else { Origin::Other };
+        }
+        let (prefix, name) = (self.options.topic_prefix(), &self.name);
+        let envelope = payload(value).flatten().filter(|_| !self.options.flatten.is_enabled);
+        let is_similar = match envelope.and_then(|envelope| object(envelope.get("source")?.get().as_bytes())?) {
+            Some(source) => [("name", prefix), ("db", &self.database), ("schema", &name.schema), ("table", &name.name)]
+                .iter()
+                .all(|(field, expected)| string(&source, field).as_deref() == Some(expected)),
+            None => match header("__debezium.context.connectorLogicalName") {
+                Some(name) => name == prefix.as_bytes(),
+                None => header("id").and_then(commit_lsn).is_some(),
+            },
+        };
+        if is_similar { Origin::Similar } else { Origin::Other }
+    }
+
+    pub(crate) fn content(&self, value: Option<&[u8]>) -> Content {
+        let Some(value) = value else { return Content::Deleted };
+        let content =
+            if self.templates.value.subject().is_some() { self.avro_content(value) } else { self.json_content(value) };
+        content.unwrap_or(Content::Unknown)
+    }
+
+    fn json_content(&self, value: &[u8]) -> Option<Content> {
+        let Some(mut row) = payload(value)? else { return Some(Content::Deleted) };
+        if self.options.flatten.is_enabled {
+            if string(&row, "__deleted").as_deref() == Some("true") {
+                return Some(Content::Deleted);
+            }
+            row.remove("__deleted");
+            self.options.flatten.fields.named().for_each(|(name, _)| _ = row.remove(&name));
+        } else {
+            match string(&row, "op")?.as_str() {
+                "d" => return Some(Content::Deleted),
+                "t" => return Some(Content::Truncated),
+                _ => row = object(row.get("after")?.get().as_bytes())??,
+            }
+        }
+        let fields = row.into_iter().filter(|(_, value)| value.get() != "null");
+        Some(Content::Row(fields.map(|(name, value)| (name, value.get().to_owned())).collect()))
+    }
+
+    fn avro_content(&self, value: &[u8]) -> Option<Content> {
+        let mut fields = Vec::new();
+        for (slot, stored) in self.templates.value.read(value)? {
+            let Stored::Avro(value) = stored else { return None };
+            match slot {
+                Slot::Metadata(Metadata::Operation) if value == "d".into() => return Some(Content::Deleted),
+                Slot::Metadata(Metadata::Operation) if value == "t".into() => return Some(Content::Truncated),
+                Slot::Deleted if value == "true".into() => return Some(Content::Deleted),
+                Slot::Column(Row::After | Row::Latest, index) if value != Value::Null => {
+                    fields.push((self.field_name(index), format!("{value:?}")))
+                }
+                _ => {}
+            }
+        }
+        Some(Content::Row(fields))
+    }
+
+    /// The name of the field of the column at `index`.
+    fn field_name(&self, index: usize) -> String {
+        self.options.adjustments()[1].field_name(&self.columns[index].name)
+    }
+
+    /// The position of each column, by the name of its field.
+    pub(crate) fn field_positions(&self) -> BTreeMap<String, usize> {
+        (0..self.columns.len()).map(|index| (self.field_name(index), index)).collect()
+    }
+}
+
+/// The members of a JSON object; `Some(None)` for null.
+fn object(json: &[u8]) -> Option<Option<Object<'_>>> {
+    serde_json::from_slice(json).ok()
+}
+
+/// As [`object`], for a key or value with or without its schema.
+fn payload(json: &[u8]) -> Option<Option<Object<'_>>> {
+    match object(json)? {
+        Some(outer)
+            if outer.keys().eq(["payload", "schema"]) && outer["schema"].get().starts_with(r#"{"type":"struct""#) =>
+        {
+            object(outer["payload"].get().as_bytes())
+        }
+        other => Some(other),
+    }
+}
+
+fn string(object: &Object<'_>, name: &str) -> Option<String> {
+    serde_json::from_str(object.get(name)?.get()).ok()
+}
+
+/// A value of a key; `None` if it has another type than `schema`.
+fn json_value(schema: &Schema, json: &serde_json::Value) -> Option<Value<'static>> {
+    Some(match &schema.kind {
+        _ if json.is_null() && schema.is_optional => Value::Null,
+        Kind::Boolean => Value::Boolean(json.as_bool()?),
+        Kind::Int16 | Kind::Int32 | Kind::Int64 => Value::Int(json.as_i64()?),
+        Kind::Float32 => Value::Float32(json.as_f64()? as f32),
+        Kind::Float64 => Value::Float64(json.as_f64()?),
+        Kind::String => json.as_str()?.to_owned().into(),
+        Kind::Bytes => STANDARD.decode(json.as_str()?).ok()?.into(),
+        Kind::Array(element) => {
+            Value::Array(json.as_array()?.iter().map(|item| json_value(element, item)).collect::<Option<_>>()?)
+        }
+        Kind::Struct(fields) => Value::Struct(
+            fields.iter().map(|field| json_value(&field.schema, json.get(&field.name)?)).collect::<Option<_>>()?,
+        ),
+        Kind::Map(_) => return None,
+    })
+}

@@ -1,0 +1,215 @@
+//! Resynchronization and `cdc audit`: when they act, when they only report, and what they never delete.
+
+use anyhow::{Context, Result};
+use pillion_test_kit::{Pillion, Program, Running, wait_for};
+use pillion_test_postgres::Server;
+use serde_json::{Value, json};
+use tokio_postgres::Client;
+
+const ITEMS: &str = "CREATE TABLE items (id int PRIMARY KEY, name varchar(9)); INSERT INTO items SELECT n, 'a' FROM generate_series(1, 6) n";
+const TOPIC: &str = "pillion.public.items";
+const FRESH: &str = "the table is no longer stale";
+
+struct Setup {
+    postgres: Server,
+    client: Client,
+    broker: Running,
+    settings: Vec<String>,
+}
+
+impl Setup {
+    async fn new(sql: &str, settings: &[&str]) -> Result<Setup> {
+        let (postgres, broker) = (Server::start().await?, Pillion::server("broker").start().await?);
+        let client = postgres.connect().await?;
+        client.batch_execute(sql).await?;
+        let common = [
+            "capture=tables",
+            "table.include.list=public.items",
+            "preset=readable",
+            "topic.creation.default.partitions=3",
+        ];
+        Ok(Setup {
+            postgres,
+            client,
+            broker,
+            settings: common.iter().chain(settings).map(ToString::to_string).collect(),
+        })
+    }
+
+    /// Starts the connector, and waits until the table's six rows are published.
+    async fn start(&self) -> Result<Program> {
+        let running = self.spawn()?;
+        wait_for("the first snapshot", || async { Ok((self.count("r").await? >= 6).then_some(())) })
+            .await
+            .with_context(|| running.log())?;
+        Ok(running)
+    }
+
+    fn spawn(&self) -> Result<Program> {
+        Pillion::connector(&self.postgres.url(), self.broker.address()).arg("--auto-init").set(&self.settings).spawn()
+    }
+
+    fn command(&self, line: &str) -> Pillion {
+        let cluster = format!("bootstrap.servers={}", self.broker.address());
+        Pillion::new(line).args(["--postgres", &self.postgres.url()]).set([cluster]).set(&self.settings)
+    }
+
+    /// Runs each statement in a transaction of its own.
+    async fn run(&self, statements: &str) -> Result<()> {
+        for statement in statements.split(';') {
+            self.client.batch_execute(statement).await?;
+        }
+        Ok(())
+    }
+
+    /// The partition, key and value of each record.
+    async fn records(&self) -> Result<Vec<(String, String, Value)>> {
+        let output =
+            self.broker.cli("consume --read-committed --exit-at-end --format %p|%k|%s\\n").arg(TOPIC).output().await?.1;
+        let record = |line: &str| {
+            let [partition, key, value] = line.splitn(3, '|').collect::<Vec<_>>()[..] else { return None };
+            Some((partition.to_owned(), key.to_owned(), serde_json::from_str(value).unwrap_or_default()))
+        };
+        Ok(output.lines().filter_map(record).collect())
+    }
+
+    async fn count(&self, operation: &str) -> Result<usize> {
+        let is_match = |value: &Value| value.get("payload").unwrap_or(value)["op"] == operation;
+        Ok(self.records().await?.iter().filter(|(.., value)| is_match(value)).count())
+    }
+}
+
+async fn until_logged(running: &Program, text: &str) -> Result<()> {
+    wait_for(text, || async { Ok(running.log().contains(text).then_some(())) }).await.with_context(|| running.log())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_vanished_row_gets_a_delete_with_its_key_and_partition() -> Result<()> {
+    let setup = Setup::new(ITEMS, &[]).await?;
+    let mut running = setup.start().await?;
+    setup.client.batch_execute("TRUNCATE items; INSERT INTO items VALUES (2, 'b')").await?;
+    until_logged(&running, FRESH).await?;
+    setup.command("cdc audit").succeed().await?;
+    let records = setup.records().await?;
+    for id in [1, 3, 4, 5, 6] {
+        let history: Vec<_> = records.iter().filter(|(_, key, _)| *key == format!(r#"{{"id":{id}}}"#)).collect();
+        let [(read_in, _, read), (deleted_in, _, delete), (_, _, Value::Null)] = history[..] else {
+            panic!("{history:?}")
+        };
+        assert_eq!((deleted_in, &delete["op"], &delete["before"]["id"]), (read_in, &json!("d"), &json!(id)));
+        assert!(delete["source"]["lsn"].as_u64() > read["source"]["lsn"].as_u64());
+    }
+    assert_eq!(setup.count("d").await?, 5);
+    running.terminate().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changes_that_leave_the_values_equal_cause_no_snapshot_or_warning() -> Result<()> {
+    let tables = "CREATE TYPE size AS ENUM ('s');
+        CREATE TABLE items (id int PRIMARY KEY, name varchar(9), size size, secret int) PARTITION BY RANGE (id);
+        CREATE TABLE low PARTITION OF items FOR VALUES FROM (0) TO (10); INSERT INTO items SELECT generate_series(1, 6);
+        CREATE TABLE plain (id int PRIMARY KEY); INSERT INTO plain VALUES (1); ALTER TABLE plain ADD flag bool DEFAULT true";
+    let mut setup = Setup::new(tables, &["column.exclude.list=public.items.secret"]).await?;
+    setup.settings[1] += ",public.plain";
+    let mut running = setup.start().await?;
+    let while_running =
+        "VACUUM FULL items, plain; ALTER TYPE size ADD VALUE 'm' BEFORE 's'; ALTER TABLE items ALTER name TYPE text;
+        CREATE TABLE mid PARTITION OF items FOR VALUES FROM (10) TO (20); INSERT INTO items VALUES (10)";
+    setup.run(while_running).await?;
+    setup.command("cdc audit").succeed().await?;
+    running.terminate().await?;
+    let while_down = "ALTER TABLE items ADD note text, ADD other size, DROP secret; CREATE INDEX ON items (name); CLUSTER plain USING plain_pkey;
+        CREATE TABLE high (LIKE items INCLUDING ALL); ALTER TABLE items ATTACH PARTITION high FOR VALUES FROM (20) TO (30); INSERT INTO items VALUES (11)";
+    setup.run(while_down).await?;
+    let mut restarted = setup.spawn()?;
+    setup.command("cdc audit").succeed().await?;
+    assert_eq!((setup.count("r").await?, setup.count("c").await?), (6, 2));
+    for log in [running.log(), restarted.log()] {
+        assert!(!log.contains("WARN") && !log.contains("resynchronized"), "{log}");
+    }
+    restarted.terminate().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reported_table_stays_stale_until_the_audit_repairs_it() -> Result<()> {
+    for (setting, advice) in
+        [("resync.mode=report", "With resync.mode=always"), ("resync.max.bytes=1", "larger than resync.max.bytes")]
+    {
+        let setup = Setup::new(ITEMS, &[setting]).await?;
+        setup.start().await?.terminate().await?;
+        setup.run("ALTER TABLE items ALTER id TYPE int USING id + 1, ALTER name TYPE varchar(9) USING CASE id WHEN 2 THEN 'b' ELSE name END").await?;
+        let mut running = setup.spawn()?;
+        until_logged(&running, advice).await?;
+        let (code, findings, _) = setup.command("cdc audit --json").output().await?;
+        let findings = &serde_json::from_str::<Value>(&findings)?[0];
+        let keys = ["missingKeys", "extraKeys", "differentKeys"].map(|kind| findings[kind].to_string());
+        assert_eq!(keys, [7, 1, 3].map(|id| json!([json!({ "id": id }).to_string()]).to_string()));
+        assert_eq!((code, &findings["equal"], setup.count("r").await?), (1, &json!(4), 6));
+        let doctor = setup.command("doctor").output().await?.1;
+        assert!(
+            doctor.split_whitespace().collect::<Vec<_>>().join(" ").contains("public.items may differ"),
+            "{doctor}"
+        );
+
+        let repaired = setup.command("cdc audit --repair").succeed().await?;
+        assert!(repaired.ends_with("public.items: 6 equal\n"), "{repaired}");
+        until_logged(&running, FRESH).await?;
+        running.terminate().await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_key_is_deleted_in_a_topic_with_another_source() -> Result<()> {
+    let setup = Setup::new(ITEMS, &[]).await?;
+    let mut running = setup.start().await?;
+    // Another server with the same names, as in a sharded database.
+    let shard = Server::start().await?;
+    shard.connect().await?.batch_execute(&ITEMS.replace("1, 6", "11, 16")).await?;
+    let mut other = Pillion::connector(&shard.url(), setup.broker.address())
+        .arg("--auto-init")
+        .set(&setup.settings)
+        .set(["slot.name=shard"])
+        .spawn()?;
+    until_logged(&other, "records of another source").await?;
+    setup.run("TRUNCATE items").await?;
+    until_logged(&running, "records of another source").await?;
+    assert_eq!((setup.count("r").await?, setup.count("d").await?), (12, 0));
+    setup.command("cdc resync --dismiss").succeed().await?;
+    until_logged(&running, FRESH).await?;
+    other.terminate().await?;
+    running.terminate().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_key_is_deleted_if_a_row_may_only_look_deleted() -> Result<()> {
+    let cases = [
+        ("schemas.enable=true", "ALTER TABLE items ALTER id TYPE bigint", "keys in an earlier encoding"),
+        ("schemas.enable=false", "ALTER TABLE items ALTER id TYPE text", "keys in an earlier encoding"),
+        ("on.error=skip", "ALTER TABLE items ADD grid int[] DEFAULT '{{1},{2}}'", "left rows unpublished"),
+        ("message.key.columns=public.items:name", "TRUNCATE items", "the record key is not unique"),
+    ];
+    for (setting, migration, reason) in cases {
+        let setup = Setup::new(&format!("{ITEMS}; ALTER TABLE items REPLICA IDENTITY FULL"), &[setting]).await?;
+        setup.start().await?.terminate().await?;
+        setup.run(migration).await?;
+        let mut running = setup.spawn()?;
+        until_logged(&running, reason).await?;
+        running.terminate().await?;
+        assert_eq!(setup.count("d").await?, 0, "{setting}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_retention_has_removed_are_reported_and_unverifiable() -> Result<()> {
+    let setup = Setup::new(ITEMS, &["topic.creation.default.partitions=1"]).await?;
+    let mut running = setup.start().await?;
+    setup.broker.cli("topic records delete --before 2").arg(TOPIC).succeed().await?;
+    assert_eq!(setup.command("cdc audit --json").json().await?[0]["unverifiable"], 2);
+    setup.run("TRUNCATE items").await?;
+    until_logged(&running, "retention has removed records").await?;
+    running.terminate().await?;
+    assert_eq!(setup.count("d").await?, 4);
+    Ok(())
+}
