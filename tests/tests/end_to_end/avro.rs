@@ -140,9 +140,10 @@ async fn a_refusal_stops_the_connector_with_its_fix_and_without_the_password() -
     let scene = Scene::start("size int").await?;
     let wrong_path = format!("{}/api", scene.registry.url);
     for (setting, fix) in [
+        // A missing schema refuses only the first start; later it leaves the table out.
+        (("auto.register.schemas", "false"), r#"register this schema: {"type":"record""#),
         (("basic.auth.user.info", "capture:wrong-sesame"), "Check basic.auth.user.info"),
         (("schema.registry.url", wrong_path.as_str()), "Check that schema.registry.url is the base URL"),
-        (("auto.register.schemas", "false"), r#"register this schema: {"type":"record""#),
     ] {
         let log = failure(scene.capture(&[setting])?).await?;
         assert!(log.contains(fix) && !log.contains("sesame"), "{log}");
