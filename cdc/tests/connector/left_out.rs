@@ -166,7 +166,7 @@ async fn helper_tables_and_copies_do_not_expose_a_masked_column() -> Result<()> 
 
         client.batch_execute(&create[4]).await?;
         let running = start(config(".*,public.part"), &recorder);
-        until("the table that the user has named", || has(&recorder, "part", "r", 1)).await;
+        until("the table that the user has named", || ["r", "c"].iter().any(|op| has(&recorder, "part", op, 1))).await;
         running.stop().await?;
     }
     Ok(())

@@ -106,10 +106,10 @@ async fn a_vanished_row_gets_a_delete_with_its_key_and_partition() -> Result<()>
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_that_leave_the_values_equal_cause_no_snapshot_or_warning() -> Result<()> {
     let tables = "CREATE TYPE size AS ENUM ('s');
-        CREATE TABLE items (id int PRIMARY KEY, name varchar(9), size size, secret int) PARTITION BY RANGE (id);
+        CREATE TABLE items (id int PRIMARY KEY, name varchar(9), size size, secret int, hidden int) PARTITION BY RANGE (id);
         CREATE TABLE low PARTITION OF items FOR VALUES FROM (0) TO (10); INSERT INTO items SELECT generate_series(1, 6);
         CREATE TABLE plain (id int PRIMARY KEY); INSERT INTO plain VALUES (1); ALTER TABLE plain ADD flag bool DEFAULT true";
-    let mut setup = Setup::new(tables, &["column.exclude.list=public.items.secret"]).await?;
+    let mut setup = Setup::new(tables, &["column.exclude.list=public.items.(secret|hidden)"]).await?;
     setup.settings[1] += ",public.plain";
     let mut running = setup.start().await?;
     let while_running =
