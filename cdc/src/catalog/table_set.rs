@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{
-    Attribute, CapturedTable, CapturedTables, Catalog, ColumnDetails, Member, OutboxTable, Storage, TableDetails,
-    TypeCatalog, load_members, publication, storage,
+    Attribute, CapturedTable, Catalog, ColumnDetails, Member, OutboxTable, Storage, TableDetails, TypeCatalog,
+    load_members, publication, storage,
 };
 use crate::postgres::pgoutput::Column;
 use crate::postgres::{Client, ControlError, TableName};
@@ -128,12 +128,12 @@ impl TableSet {
     }
 
     /// The tables that the stream sends completely.
-    pub(crate) fn captured(&self) -> CapturedTables {
+    pub(crate) fn captured(&self) -> Vec<CapturedTable> {
         let is_sent = |table: &&OutboxTable| table.is_published() && table.leaves().all(|leaf| leaf.is_logged);
         let mut tables: Vec<CapturedTable> =
             self.catalog.tables.iter().filter(is_sent).map(|table| self.describe(table)).collect();
         tables.sort_by(|one, other| one.name.cmp(&other.name));
-        tables.into()
+        tables
     }
 
     /// Warnings about the tables that were dropped or renamed since `earlier`.

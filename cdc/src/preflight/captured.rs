@@ -92,7 +92,7 @@ pub(crate) async fn load(client: &Client, config: &ConnectorConfig) -> Result<Ta
 
 /// The tables that the stream sends completely, with their secret columns.
 pub(crate) fn list(config: &ConnectorConfig, tables: &TableSet) -> CapturedTables {
-    tables.captured().iter().map(|table| with_secrets(config, table)).collect()
+    tables.captured().into_iter().map(|table| with_secrets(config, &table)).collect()
 }
 
 fn with_secrets(config: &ConnectorConfig, table: &CapturedTable) -> CapturedTable {
