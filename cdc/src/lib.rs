@@ -59,6 +59,6 @@ pub use status::{
 pub mod internal {
     pub use crate::admin::audit::tables::{Keys, TableAudit, audit_tables, until_resynchronized};
     pub use crate::admin::snapshot::request_resync;
-    pub use crate::capture::{capture_settings, is_mask};
+    pub use crate::capture::{TransformOptions, capture_settings, check_transform, is_envelope_field, is_mask};
     pub use crate::config::{DEFAULT_BOOTSTRAP, connector_settings};
 }

@@ -3,6 +3,7 @@
 
 Each difference must match a line of differences.tsv, and each line must match a difference. Debezium's side comes from
 debezium.json.xz unless --live is given. Record it again with --record after changing the SQL or scenarios.ini.
+With --only, that replaces just the named scenarios, which is enough if nothing else has changed.
 """
 
 import argparse
@@ -38,22 +39,38 @@ def summary(records, registry):
     return found
 
 
-def from_debezium(folder, registry):
+def from_debezium(folder, registry, scenarios):
     folder.mkdir()
     with database.server(folder) as url:
-        return summary(debezium.publish(folder, database.Database(url), database.scenarios(registry.url)), registry)
+        return summary(debezium.publish(folder, database.Database(url), scenarios), registry)
 
 
-def from_recording():
-    recording = json.loads(lzma.decompress(RECORDING.read_bytes()))
+def read_recording():
+    return json.loads(lzma.decompress(RECORDING.read_bytes()))
+
+
+def of_scenarios(records, names):
+    return {case: facts for case, facts in records.items() if connector.scenario_of(case.split()[0]) in names}
+
+
+def record(found, kept_names):
+    """Writes the recording, with the earlier one's records of the scenarios `kept_names`."""
+    earlier = read_recording() if kept_names else {"records": {}, "schemas": {}}
+    records = of_scenarios(earlier["records"], kept_names) | found.records
+    recording = {"inputs": inputs_checksum(), "records": records, "schemas": earlier["schemas"] | found.schemas}
+    RECORDING.write_bytes(lzma.compress(json.dumps(recording).encode()))
+
+
+def from_recording(names):
+    recording = read_recording()
     if recording["inputs"] != inputs_checksum():
         raise Failed(
             "the SQL or the scenarios have changed since the recording. Run `make capture-differential RECORD=1`."
         )
-    return compare.Summary(recording["records"], recording["schemas"])
+    return compare.Summary(of_scenarios(recording["records"], names), recording["schemas"])
 
 
-def from_pillion(folder, registry, arguments):
+def from_pillion(folder, registry, scenarios, arguments):
     folder.mkdir()
     with ExitStack() as stack:
         url = arguments.postgres or stack.enter_context(database.server(folder))
@@ -61,7 +78,6 @@ def from_pillion(folder, registry, arguments):
         bootstrap = (
             arguments.bootstrap or stack.enter_context(any_broker(program, folder, {"num.partitions": 1})).address
         )
-        scenarios = database.scenarios(registry.url)
         return summary(
             connector.publish(arguments.pillion, folder, database.Database(url), bootstrap, scenarios), registry
         )
@@ -72,18 +88,24 @@ def main():
     parser.add_argument("pillion", type=lambda path: Path(path).resolve())
     parser.add_argument("--live", action="store_true", help="run Debezium instead of reading the recording")
     parser.add_argument("--record", action="store_true", help="run Debezium and replace the recording")
+    parser.add_argument("--only", nargs="+", metavar="SCENARIO", help="run only these sections of scenarios.ini")
     parser.add_argument("--kafka", action="store_true", help="let pillion publish to Apache Kafka")
     parser.add_argument("--postgres", metavar="URL", help="an empty database for pillion, with 40 slots and walsenders")
     parser.add_argument("--bootstrap", metavar="HOST:PORT", help="an empty broker with num.partitions=1")
     arguments = parser.parse_args()
     with scratch_folder() as folder, avro.Registry() as registry:
         is_live = arguments.live or arguments.record
-        expected = from_debezium(folder / "debezium", registry) if is_live else from_recording()
+        known = database.scenarios(registry.url)
+        if unknown := set(arguments.only or ()) - set(known):
+            parser.error(f"scenarios.ini has no section {', '.join(sorted(unknown))}")
+        scenarios = {name: known[name] for name in arguments.only or known}
+        expected = from_debezium(folder / "debezium", registry, scenarios) if is_live else from_recording(scenarios)
         if arguments.record:
-            RECORDING.write_bytes(lzma.compress(json.dumps({"inputs": inputs_checksum(), **vars(expected)}).encode()))
-        actual = from_pillion(folder / "pillion", registry, arguments)
+            record(expected, set(known) - set(scenarios))
+        actual = from_pillion(folder / "pillion", registry, scenarios, arguments)
         listed = (HERE / "differences.tsv").read_text(encoding="utf-8")
         unlisted, stale = compare.check(compare.differences(expected, actual), listed)
+        stale = [] if arguments.only else stale
         for difference in unlisted:
             print("unlisted:", "\t".join(text[:200] for text in difference))
         for line in stale:

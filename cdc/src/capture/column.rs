@@ -24,6 +24,8 @@ pub(super) struct Column {
     pub(super) key_schema: Option<Box<Schema>>,
     /// Whether the column lists select it. A key column is in the key either way.
     pub(super) is_published: bool,
+    /// Whether MaskField or ReplaceField hides it in values.
+    pub(super) is_hidden: bool,
     /// `None` if a mask cannot be applied to the column's type, so that it is applied to PostgreSQL's text.
     mapper: Option<ColumnMapper>,
     mask: Option<Mask>,
@@ -77,6 +79,7 @@ impl Column {
             schema,
             key_schema: None,
             is_published,
+            is_hidden: false,
             mapper: keeps_type.then_some(mapper),
             mask,
             length,
@@ -87,7 +90,7 @@ impl Column {
 
     /// Whether the field's value depends on the cell.
     pub(super) fn is_read(&self) -> bool {
-        self.is_published && !matches!(self.mask, Some(Mask::Fixed(_)))
+        self.is_published && !self.is_hidden && !matches!(self.mask, Some(Mask::Fixed(_)))
     }
 
     /// See [`ColumnMapper::is_nested_json`].

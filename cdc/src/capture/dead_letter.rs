@@ -20,13 +20,15 @@ impl Layout {
         transaction: &Transaction,
     ) -> OutboxEvent {
         let [before, after] = change.rows.images();
-        let published: Vec<usize> = (0..self.columns.len()).filter(|index| self.columns[*index].is_published).collect();
+        let is_shown = |index: &usize| self.columns[*index].is_published && !self.columns[*index].is_hidden;
+        let published: Vec<usize> = (0..self.columns.len()).filter(is_shown).collect();
         let cells = |row: Image<'_>, indexes: &[usize]| -> Vec<(&str, Cell)> {
             let sent = indexes.iter().map(|index| (&self.columns[*index], row.cell(*index)));
             let sent = sent.filter(|(_, cell)| **cell != Cell::Unchanged && !(row.is_key_only && **cell == Cell::Null));
             sent.map(|(column, cell)| (column.name.as_str(), column.masked(cell))).collect()
         };
         let keyed = after.or(before).filter(|_| self.has_key());
+        let before = before.filter(|_| self.options.flatten.is_enabled || !self.value_edits.hides("before"));
         let sections = [("key", keyed, &self.key), ("before", before, &published), ("after", after, &published)];
         let sections = sections.into_iter().filter_map(|(name, row, indexes)| Some((name, cells(row?, indexes))));
         let poison = ChangePoison {

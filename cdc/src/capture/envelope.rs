@@ -11,6 +11,7 @@ use super::metadata::{ENVELOPE, Metadata, SOURCE, TRANSACTION};
 use super::options::{CaptureOptions, DeleteHandling, Format};
 use super::schema::{Kind, Schema};
 use super::template::{Part, Template};
+use super::transforms::{FieldEdits, Plan};
 use super::value::Value;
 use crate::postgres::TableName;
 
@@ -43,7 +44,7 @@ pub(super) enum Row {
 #[derive(Debug)]
 pub(super) struct Templates {
     pub(super) key: Option<Template<usize>>,
-    /// The key in headers and dead letters.
+    /// The key in headers and dead letters, which transforms do not change.
     pub(super) plain_key: Template<usize>,
     pub(super) value: Template<Slot>,
     /// The value of a flattened delete that is not rewritten.
@@ -57,19 +58,24 @@ impl Templates {
         options: &CaptureOptions,
         database: &str,
         table: &TableName,
-        topic: &str,
+        plan: &Plan,
         columns: &[Column],
         key: &[usize],
     ) -> Result<Templates, LayoutError> {
-        let builder = Builder { options, database, table, topic, columns };
+        let (builder, topic) = (Builder { options, database, table, plan, columns }, &plan.topic);
         let [key_format, value_format] = options.formats();
-        let key_part = builder.record("Key", None, key.iter().map(|index| builder.key_field(*index)).collect())?;
+        let key_fields = || key.iter().map(|index| builder.key_field(*index)).collect();
+        let key_part = builder.record("Key", None, builder.edited(&plan.key, key_fields())?)?;
         let value_part = if options.flatten.is_enabled { builder.flattened()? } else { builder.envelope()? };
         let avro_error = |error| LayoutError::AvroName(table.clone(), error);
         let key = (!key.is_empty()).then(|| Template::new(&key_part, key_format, format!("{topic}-key")));
         // Debezium's `tombstone` mode keeps the row's schema, for which Kafka's JSON converter writes a null payload.
         let mut deleted = None;
-        if options.flatten.deletes() == Some(DeleteHandling::NullValue) && value_format != Format::Avro {
+        let writes_null = matches!(
+            options.flatten.deletes(),
+            Some(DeleteHandling::NullValue | DeleteHandling::NullValueWithTombstone)
+        );
+        if writes_null && value_format != Format::Avro {
             let null = Part::<Slot>::constant(builder.row(Row::After)?.schema, Value::Null);
             let template = Template::new(&null, value_format, String::new()).map_err(avro_error)?;
             deleted = template.write(0, |_| Ok::<_, super::avro::MismatchError>(Value::Null)).ok();
@@ -78,7 +84,7 @@ impl Templates {
             options.flatten.headers.named().map(|(name, field)| (name.into(), field, builder.constant(field)));
         Ok(Templates {
             key: key.transpose().map_err(avro_error)?,
-            plain_key: Template::plain(&key_part),
+            plain_key: Template::plain(&Part::record("", None, None, key_fields())),
             value: Template::new(&value_part, value_format, format!("{topic}-value")).map_err(avro_error)?,
             deleted,
             headers: headers.collect(),
@@ -86,11 +92,16 @@ impl Templates {
     }
 }
 
+/// Whether the envelope has a top-level field of this name.
+pub fn is_envelope_field(name: &str) -> bool {
+    ["before", "after", "source", "transaction"].contains(&name) || ENVELOPE.iter().any(|(field, _)| *field == name)
+}
+
 struct Builder<'a> {
     options: &'a CaptureOptions,
     database: &'a str,
     table: &'a TableName,
-    topic: &'a str,
+    plan: &'a Plan,
     columns: &'a [Column],
 }
 
@@ -101,7 +112,9 @@ impl Builder<'_> {
         let (before, after) = (self.row(Row::Before)?, self.row(Row::After)?);
         let structs = [("before", before), ("after", after), ("source", source), ("transaction", transaction)];
         let fields = structs.into_iter().map(|(name, part)| (name.to_owned(), part)).chain(self.metadata(&ENVELOPE));
-        Ok(Part::record(&self.schema_name("Envelope"), Some(2), None, fields.collect()))
+        let fields = self.edited(&self.plan.value, fields.collect())?;
+        self.check_names(&fields)?;
+        Ok(Part::record(&self.schema_name("Envelope"), Some(2), None, fields))
     }
 
     fn flattened(&self) -> Result<Part<Slot>, LayoutError> {
@@ -112,7 +125,7 @@ impl Builder<'_> {
         for (name, field) in self.options.flatten.fields.named() {
             fields.push((name, self.part(field, Schema { default: None, ..field.schema().optional() })));
         }
-        self.record("Value", None, fields)
+        self.record("Value", None, self.edited(&self.plan.value, fields)?)
     }
 
     fn row(&self, row: Row) -> Result<Part<Slot>, LayoutError> {
@@ -140,16 +153,31 @@ impl Builder<'_> {
         condition: Option<S>,
         fields: Vec<(String, Part<S>)>,
     ) -> Result<Part<S>, LayoutError> {
+        self.check_names(&fields)?;
+        Ok(Part::record(&self.schema_name(name), None, condition, fields))
+    }
+
+    fn check_names<S>(&self, fields: &[(String, Part<S>)]) -> Result<(), LayoutError> {
         let mut seen = BTreeSet::new();
         if let Some((field, _)) = fields.iter().find(|(field, _)| !seen.insert(field)) {
             return Err(LayoutError::DuplicateField { table: self.table.clone(), field: field.clone() });
         }
-        Ok(Part::record(&self.schema_name(name), None, condition, fields))
+        Ok(())
+    }
+
+    fn edited<S>(
+        &self,
+        edits: &FieldEdits,
+        fields: Vec<(String, Part<S>)>,
+    ) -> Result<Vec<(String, Part<S>)>, LayoutError> {
+        edits.apply(fields).map_err(|error| LayoutError::Mask(self.table.clone(), error))
     }
 
     fn schema_name(&self, name: &str) -> String {
         let [schema_names, _] = self.options.adjustments();
-        schema_names.schema_name(&format!("{}.{name}", self.topic))
+        let routed = if name == "Key" { &self.plan.key } else { &self.plan.value }.schema_name(name);
+        routed
+            .unwrap_or_else(|| schema_names.schema_name(&format!("{}.{name}", self.options.unrouted_topic(self.table))))
     }
 
     fn metadata(&self, fields: &[(&str, Metadata)]) -> Vec<(String, Part<Slot>)> {

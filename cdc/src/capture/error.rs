@@ -4,6 +4,7 @@ use thiserror::Error;
 
 use super::avro::{MismatchError, NameError};
 use super::mapping::ValueError;
+use super::transforms::MaskError;
 use crate::postgres::TableName;
 
 /// A table that does not fit the options. Columns are named `schema.table.column`.
@@ -37,6 +38,20 @@ pub(crate) enum LayoutError {
     SharedTopic(TableName, TableName, String),
     #[error("the records of {0} cannot be written as Avro: {1}")]
     AvroName(TableName, NameError),
+    #[error(
+        "the transforms route {0} to {1:?}, but a topic's name has 1 to 249 characters from a-z A-Z 0-9 . _ -. Correct the replacement"
+    )]
+    IllegalTopic(TableName, String),
+    #[error("the records of {0} cannot be masked: {1}")]
+    Mask(TableName, MaskError),
+    #[error(
+        "MaskField or ReplaceField names {0}, but would leave it visible, because the table's records are not flattened. Apply ExtractNewRecordState to the table first, or use column.mask.with.N.chars or column.exclude.list"
+    )]
+    NestedField(String),
+    #[error(
+        "the transforms mask, remove or rename after or op in the envelope of {0}, which pillion needs to verify a topic. Keep both, or apply ExtractNewRecordState to the table first"
+    )]
+    EnvelopeField(TableName),
 }
 
 /// A change that cannot become records; `on.error` decides what happens to it.

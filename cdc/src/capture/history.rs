@@ -313,7 +313,7 @@ impl CaptureOptions {
 
     /// The entries whose columns must not escape by a rename.
     fn tracked_patterns(&self) -> impl Iterator<Item = &Pattern> {
-        self.secret_patterns().chain(&self.key_patterns)
+        self.secret_patterns().chain(&self.key_patterns).chain(self.transforms.named_columns(None))
     }
 }
 

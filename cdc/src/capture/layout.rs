@@ -7,14 +7,16 @@ use bytes::Bytes;
 
 use super::change::{Change, Image, Rows};
 use super::column::Column;
-use super::envelope::Templates;
+use super::envelope::{Templates, is_envelope_field};
 use super::error::LayoutError;
 use super::options::{CaptureOptions, qualified};
 use super::rewind::rewind;
 use super::template::Subject;
+use super::transforms::{FieldEdits, Plan};
 use crate::catalog::{CapturedTable, ColumnDetails, Identity, TableDetails};
 use crate::postgres::TableName;
 use crate::postgres::pgoutput::{self, Cell, DescribedRelation, Needed, Relation, ReplicaIdentity};
+use crate::router::is_topic_name;
 
 /// A table as the stream and the catalog describe it.
 #[derive(Debug, Clone, Copy)]
@@ -45,6 +47,7 @@ pub(crate) struct Layout {
     pub(super) database: String,
     /// The header `__debezium.context.runId`, which [`Capture::layout`](super::Capture::layout) sets.
     pub(super) run_id: Bytes,
+    pub(super) value_edits: FieldEdits,
 }
 
 /// The unchanged TOAST values of a new row that `unavailable.value.mode=reselect` reads from the table.
@@ -70,8 +73,10 @@ pub(super) struct Event<'a> {
 impl Layout {
     pub(super) fn new(options: &Arc<CaptureOptions>, database: &str, table: &Table<'_>) -> Result<Layout, LayoutError> {
         let (Table { name, relation, .. }, details) = (*table, rewind(table));
+        let plan = options.plan(name);
+        let options = &options.for_plan(&plan);
         let (key, missing_key) = match (
-            check_renames(options, table, &details)?,
+            check_renames(options, &plan, table, &details)?,
             key_indexes(options, &Table { details: &details, ..*table }),
         ) {
             (Some(column), _) | (None, Err(column)) => (Vec::new(), Some(column)),
@@ -92,20 +97,22 @@ impl Layout {
             let former = options.history.former_types(column, &details);
             columns.push(Column::new(name, column, known.as_ref(), former.as_ref().unwrap_or(&details.types), options));
         }
-        let topic = options.topic(name);
+        let topic = options.unrouted_topic(name);
         for index in &key {
             let column = &mut columns[*index];
             column.key_schema = options.key_schema(&topic, &column.name, &column.schema).map(Box::new);
         }
+        apply_plan(options, &plan, name, &mut columns)?;
         Ok(Layout {
-            templates: Templates::new(options, database, name, &topic, &columns, &key)?,
+            templates: Templates::new(options, database, name, &plan, &columns, &key)?,
             options: Arc::clone(options),
             name: name.clone(),
             collection: format!("{}.{}", name.schema, name.name).into(),
             relation: relation.clone(),
             details,
             missing_key,
-            topic: topic.into(),
+            topic: plan.topic.into(),
+            value_edits: plan.value,
             columns,
             key,
             database: database.to_owned(),
@@ -176,21 +183,52 @@ impl Layout {
                 Some(Event { operation: "c", before: None, after, counterpart: before }),
             ],
             Rows::Update { .. } if self.options.skips_unchanged && is_unchanged() => [None, None],
-            Rows::Truncate { .. } if !self.options.publishes_truncates() => [None, None],
+            Rows::Truncate { .. } if self.options.flatten.is_enabled => [None, None],
             _ => [Some(event), None],
         };
         events.into_iter().flatten().filter(|event| !self.options.skips(event.operation))
     }
 }
 
+/// Marks the columns that the transforms hide, and refuses a plan that does not fit the table.
+fn apply_plan(
+    options: &CaptureOptions,
+    plan: &Plan,
+    table: &TableName,
+    columns: &mut [Column],
+) -> Result<(), LayoutError> {
+    if !is_topic_name(&plan.topic) {
+        return Err(LayoutError::IllegalTopic(table.clone(), plan.topic.clone()));
+    }
+    let (edits, is_flattened) = (&plan.value, options.flatten.is_enabled);
+    for column in columns.iter_mut().filter(|column| column.is_published) {
+        let field = options.adjustments()[1].field_name(&column.name);
+        column.is_hidden = is_flattened && edits.hides(&field);
+        if !is_flattened && edits.names_as_hidden(&field) && !is_envelope_field(&field) {
+            return Err(LayoutError::NestedField(qualified(table, &column.name)));
+        }
+    }
+    if !is_flattened && ["after", "op"].into_iter().any(|field| edits.hides(field) || edits.name(field) != Some(field))
+    {
+        return Err(LayoutError::EnvelopeField(table.clone()));
+    }
+    Ok(())
+}
+
 /// Refuses a table in which a rename or a detach may have taken a column out of a mask or the exclude list. Returns a column of
 /// `message.key.columns` that the description lacks. `earlier` are the table's rewound details.
 fn check_renames(
     options: &CaptureOptions,
+    plan: &Plan,
     table: &Table<'_>,
     earlier: &TableDetails,
 ) -> Result<Option<String>, LayoutError> {
-    let is_secret = |column: &str| options.masks.rule(column).is_some() || options.columns.excludes(column);
+    let hidden: Vec<_> = options.transforms.named_columns(Some(plan)).filter(|_| options.flatten.is_enabled).collect();
+    let is_secret = |column: &str| {
+        options.masks.rule(column).is_some()
+            || options.columns.excludes(column)
+            || hidden.iter().any(|pattern| pattern.matches(column))
+    };
     let is_key = |column: &str| options.key_patterns.iter().any(|pattern| pattern.matches(column));
     let names = options.history.observe(table.name, table.details, |column| is_secret(column) || is_key(column));
     let described = table.relation.relation.columns.iter().map(|column| qualified(table.name, &column.name));
@@ -291,7 +329,8 @@ impl CaptureOptions {
                     .map_or_else(Some, |layout| layout.missing_key.map(missing))
                     .map(|error| (table.details.oid, error)),
             );
-            let topic = self.topic(&table.name);
+            // Tables may share a topic only because a router says so.
+            let topic = self.unrouted_topic(&table.name);
             if let Some(other) = topics.insert(topic.clone(), &table.name).filter(|other| **other != table.name) {
                 errors.push((table.details.oid, LayoutError::SharedTopic(other.clone(), table.name.clone(), topic)));
             }

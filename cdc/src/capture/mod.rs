@@ -28,6 +28,7 @@ pub(crate) mod snapshot;
 pub(crate) mod stored;
 mod template;
 mod transaction;
+mod transforms;
 pub(crate) mod value;
 
 #[cfg(test)]
@@ -35,6 +36,7 @@ mod tests;
 
 pub(crate) use change::{Change, Rows};
 pub(crate) use context::CONTEXT_PREFIX;
+pub use envelope::is_envelope_field;
 pub(crate) use error::LayoutError;
 pub(crate) use fingerprint::{Fingerprint, Probe, Verdict, hash};
 pub(crate) use history::SelectedColumns;
@@ -44,3 +46,4 @@ pub use options::{CaptureOptions, capture_settings};
 pub(crate) use records::{Capture, StaleKey};
 pub(crate) use template::Subject;
 pub(crate) use transaction::Transaction;
+pub use transforms::{TransformOptions, check_transform};

@@ -4,23 +4,29 @@ use std::sync::Arc;
 
 use super::avro::MismatchError;
 use super::options::CaptureOptions;
+use super::patterns::invalid;
 use super::schema::{Field, Kind, Schema};
 use super::template::{Part, Subject, Template};
 use super::transaction::Transaction;
+use super::transforms::{FieldEdits, Plan};
 use super::value::Value;
 use crate::postgres::Lsn;
-use crate::router::OutboxEvent;
+use crate::router::{OptionError, OutboxEvent, is_topic_name};
 
-/// A topic whose keys are one string, and whose schemas are fixed.
+/// A topic whose keys are one string, and whose schemas are fixed. A slot is the index of a field.
 #[derive(Debug)]
 pub(super) struct NoticeTopic {
     name: Arc<str>,
-    key: Template<()>,
-    value: Template<()>,
+    key: Template<usize>,
+    value: Template<usize>,
 }
 
 impl NoticeTopic {
-    pub(super) fn transactions(options: &CaptureOptions) -> NoticeTopic {
+    /// `None` without transaction metadata.
+    pub(super) fn transactions(options: &CaptureOptions) -> Result<Option<NoticeTopic>, OptionError> {
+        if !options.has_transaction_metadata() {
+            return Ok(None);
+        }
         let (text, count) = (Schema::new(Kind::String), Schema::new(Kind::Int64));
         let table = vec![Field::new("data_collection", text.clone()), Field::new("event_count", count.clone())];
         let table = Schema::logical(Kind::Struct(table), "event.collection").optional();
@@ -32,22 +38,40 @@ impl NoticeTopic {
             Field::new("ts_ms", count),
         ];
         let names = ["TransactionMetadataKey", "TransactionMetadataValue"];
-        NoticeTopic::new(options, options.transaction_topic(), names, "id", fields)
+        NoticeTopic::new(options, &options.transaction_plan(), names, "id", fields).map(Some)
     }
 
-    pub(super) fn heartbeats(options: &CaptureOptions) -> NoticeTopic {
+    pub(super) fn heartbeats(options: &CaptureOptions) -> Result<NoticeTopic, OptionError> {
         let fields = vec![Field::new("ts_ms", Schema::new(Kind::Int64))];
-        NoticeTopic::new(options, options.heartbeat_topic(), ["ServerNameKey", "Heartbeat"], "serverName", fields)
+        NoticeTopic::new(options, &options.heartbeat_plan(), ["ServerNameKey", "Heartbeat"], "serverName", fields)
     }
 
-    fn new(options: &CaptureOptions, topic: String, names: [&str; 2], key: &str, fields: Vec<Field>) -> NoticeTopic {
-        let template = |index: usize, side: &str, fields| {
-            let name = format!("io.debezium.connector.common.{}", names[index]);
-            let part = Part::slot(Schema::logical(Kind::Struct(fields), &name), ());
-            Template::new(&part, options.formats()[index], format!("{topic}-{side}")).expect("Avro allows these names")
+    fn new(
+        options: &CaptureOptions,
+        plan: &Plan,
+        names: [&str; 2],
+        key: &str,
+        fields: Vec<Field>,
+    ) -> Result<NoticeTopic, OptionError> {
+        let topic = &plan.topic;
+        let template = |index: usize, side: &str, edits: &FieldEdits, name: Option<String>, fields: Vec<Field>| {
+            let name = name.unwrap_or_else(|| format!("io.debezium.connector.common.{}", names[index]));
+            let slots = fields.into_iter().enumerate().map(|(at, field)| (field.name, Part::slot(field.schema, at)));
+            let part = Part::record(&name, Some(1), None, edits.apply(slots.collect()).ok()?);
+            Template::new(&part, options.formats()[index], format!("{topic}-{side}")).ok()
         };
-        let key = template(0, "key", vec![Field::new(key, Schema::new(Kind::String))]);
-        NoticeTopic { key, value: template(1, "value", fields), name: topic.into() }
+        let key_fields = vec![Field::new(key, Schema::new(Kind::String))];
+        let key = template(0, "key", &plan.key, plan.key.schema_name("Key"), key_fields);
+        match (key, template(1, "value", &plan.value, None, fields)) {
+            (Some(key), Some(value)) if is_topic_name(topic) => {
+                Ok(NoticeTopic { key, value, name: topic.as_str().into() })
+            }
+            _ => {
+                let expected = "transforms that give heartbeats and transaction records a valid topic, names and \
+                                masks. Exclude this topic with a predicate";
+                Err(invalid("transform.chain", topic, expected))
+            }
+        }
     }
 
     pub(super) fn subjects(&self) -> impl Iterator<Item = &Subject> {
@@ -76,8 +100,8 @@ impl NoticeTopic {
     }
 
     pub(super) fn record(&self, key: &str, fields: Vec<Value<'_>>, timestamp_ms: i64) -> OutboxEvent {
-        let write = |template: &Template<()>, fields: Vec<Value<'_>>| {
-            let bytes = template.write(128, |()| Ok::<_, MismatchError>(Value::Struct(fields.clone())));
+        let write = |template: &Template<usize>, fields: Vec<Value<'_>>| {
+            let bytes = template.write(128, |index| Ok::<_, MismatchError>(fields[index].clone()));
             Some(bytes.expect("the fields have the types of their schemas"))
         };
         let (key, value) = (write(&self.key, vec![key.into()]), write(&self.value, fields));

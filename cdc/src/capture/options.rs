@@ -5,6 +5,7 @@ mod rows;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use pillion_settings::masking;
@@ -16,8 +17,10 @@ use super::mapping::TypeOptions;
 use super::masks::Masks;
 use super::metadata::Metadata;
 use super::names::{Adjustment, sanitized_topic};
+use super::notices::NoticeTopic;
 use super::patterns::{Filter, Pattern, invalid};
 use super::snapshot::SnapshotOptions;
+use super::transforms::{Chain, Plan};
 use crate::postgres::TableName;
 use crate::router::{OptionError, set_option};
 use rows::SETTINGS;
@@ -51,6 +54,7 @@ pub struct CaptureOptions {
     pub(super) masks: Masks,
     pub(super) history: History,
     pub(super) flatten: FlattenOptions,
+    pub(super) transforms: Chain,
     /// The letters of `skipped.operations`.
     skipped: String,
     pub(super) has_tombstones: bool,
@@ -138,6 +142,8 @@ impl AddedMetadata {
 pub(super) enum DeleteHandling {
     /// `tombstone`: a delete becomes a null row. In JSON that is the text `null`, which compaction keeps.
     NullValue,
+    /// That null row, and then a tombstone. Only the older options of ExtractNewRecordState can express it in Debezium.
+    NullValueWithTombstone,
     /// `delete-to-tombstone`: a delete becomes a record without a value.
     Tombstone,
     Drop,
@@ -167,6 +173,7 @@ impl Default for CaptureOptions {
             masks: Masks::default(),
             history: History::default(),
             flatten: FlattenOptions::default(),
+            transforms: Chain::default(),
             skipped: String::new(),
             has_tombstones: false,
             has_extended_headers: false,
@@ -242,6 +249,8 @@ impl CaptureOptions {
         if self.uses_avro() && !self.registry.is_set() {
             problems.push(invalid("schema.registry.url", "", "the URL of a schema registry, which Avro requires"));
         }
+        problems.extend(NoticeTopic::transactions(self).err());
+        problems.extend(NoticeTopic::heartbeats(self).err());
         problems
     }
 
@@ -250,24 +259,59 @@ impl CaptureOptions {
         !self.schemas.allows(&table.schema) || self.tables.excludes(&format!("{}.{}", table.schema, table.name))
     }
 
-    /// The topic of a table's records.
+    /// The topic of a table's records, after all routers.
     pub(crate) fn topic(&self, table: &TableName) -> String {
-        self.join_topic(&[&self.topics.prefix, &table.schema, &table.name])
+        self.plan(table).topic
+    }
+
+    /// A text that changes whenever the options give tables other topics.
+    pub(crate) fn topic_stem(&self) -> String {
+        self.join_topic(&[&self.topics.prefix, "", ""]) + &self.transforms.routing()
     }
 
     /// A stable text of the field transforms that apply to a table, to be hashed and never logged. Empty without any.
-    #[allow(dead_code)]
-    pub(crate) fn transforms_signature(&self, _table: &TableName) -> String {
-        String::new()
+    pub(crate) fn transforms_signature(&self, table: &TableName) -> String {
+        self.plan(table).signature
+    }
+
+    /// The topic that a table has without routers. The names of its schemas begin with it.
+    pub(super) fn unrouted_topic(&self, table: &TableName) -> String {
+        self.join_topic(&[&self.topics.prefix, &table.schema, &table.name])
+    }
+
+    /// The effect of the transforms on a table's records.
+    pub(super) fn plan(&self, table: &TableName) -> Plan {
+        self.transforms.plan(self.unrouted_topic(table), self.flatten.is_enabled)
+    }
+
+    /// The options of a table with this plan.
+    pub(super) fn for_plan(self: &Arc<Self>, plan: &Plan) -> Arc<CaptureOptions> {
+        match plan.skips_flatten {
+            true => Arc::new(CaptureOptions { flatten: FlattenOptions::default(), ..CaptureOptions::clone(self) }),
+            false => Arc::clone(self),
+        }
     }
 
     pub(crate) fn transaction_topic(&self) -> String {
-        self.join_topic(&[&self.topics.prefix, &self.topics.transaction])
+        self.transaction_plan().topic
     }
 
     pub(crate) fn heartbeat_topic(&self) -> String {
+        self.heartbeat_plan().topic
+    }
+
+    pub(super) fn transaction_plan(&self) -> Plan {
+        self.transforms.plan(self.join_topic(&[&self.topics.prefix, &self.topics.transaction]), false)
+    }
+
+    /// Without heartbeats the transforms are not applied, so that they cannot cause a problem.
+    pub(super) fn heartbeat_plan(&self) -> Plan {
         let TopicOptions { heartbeat_name, heartbeat_prefix, prefix, .. } = &self.topics;
-        heartbeat_name.clone().unwrap_or_else(|| self.join_topic(&[heartbeat_prefix, prefix]))
+        let topic = heartbeat_name.clone().unwrap_or_else(|| self.join_topic(&[heartbeat_prefix, prefix]));
+        match self.heartbeat_interval {
+            Some(_) => self.transforms.plan(topic, false),
+            None => Plan { topic, ..Plan::default() },
+        }
     }
 
     fn join_topic(&self, parts: &[&str]) -> String {
@@ -281,7 +325,7 @@ impl CaptureOptions {
 
     /// Whether truncates become records. A flattened record cannot express one.
     pub(crate) fn publishes_truncates(&self) -> bool {
-        !self.skips("t") && !self.flatten.is_enabled
+        !self.skips("t") && (!self.flatten.is_enabled || self.transforms.may_skip_flatten())
     }
 
     pub(crate) fn has_transaction_metadata(&self) -> bool {
@@ -300,8 +344,16 @@ impl CaptureOptions {
 
     /// Whether a column is masked, truncated or left out.
     pub(crate) fn hides(&self, table: &TableName, column: &str) -> bool {
-        let column = qualified(table, column);
-        !self.columns.allows(&column) || self.masks.rule(&column).is_some()
+        let name = qualified(table, column);
+        let is_transformed = || {
+            let plan = self.plan(table);
+            self.flatten.is_enabled
+                && !plan.skips_flatten
+                && plan.value.hides(&self.adjustments()[1].field_name(column))
+        };
+        !self.columns.allows(&name)
+            || self.masks.rule(&name).is_some()
+            || (self.transforms.edits_values() && is_transformed())
     }
 
     /// Whether the column lists omit a column.

@@ -62,8 +62,8 @@ impl Capture {
             run_id_header: options.has_extended_headers.then(|| RUN_ID_HEADER.into()),
             run_id,
             source: String::new(),
-            transactions: options.has_transaction_metadata().then(|| NoticeTopic::transactions(options)),
-            heartbeats: NoticeTopic::heartbeats(options),
+            transactions: NoticeTopic::transactions(options).expect("the options have no problems"),
+            heartbeats: NoticeTopic::heartbeats(options).expect("the options have no problems"),
         }
     }
 
@@ -232,6 +232,10 @@ impl<'a> EventWriter<'a> {
         match options.flatten.deletes() {
             _ if self.event.after.is_some() => push(key, Some(self.value()?), None),
             Some(DeleteHandling::Drop) => Ok(()),
+            Some(DeleteHandling::NullValueWithTombstone) => {
+                push(key.clone(), templates.deleted.clone(), None)?;
+                if options.has_tombstones { push(key, None, None) } else { Ok(()) }
+            }
             Some(DeleteHandling::NullValue | DeleteHandling::Tombstone) => push(key, templates.deleted.clone(), None),
             None | Some(DeleteHandling::RewriteWithTombstone) if options.has_tombstones => {
                 push(key.clone(), Some(self.value()?), None)?;
@@ -336,7 +340,8 @@ impl<'a> EventWriter<'a> {
         let mut unavailable = Vec::new();
         for (_, column) in self.event.after.into_iter().flat_map(|after| layout.unavailable(after)) {
             unavailable.push(if unavailable.is_empty() { b'[' } else { b',' });
-            json::write_string(&layout.options.adjustments()[1].field_name(column), &mut unavailable);
+            let field = layout.options.adjustments()[1].field_name(column);
+            json::write_string(&layout.final_name(field), &mut unavailable);
         }
         if !unavailable.is_empty() {
             unavailable.push(b']');

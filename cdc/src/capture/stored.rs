@@ -173,11 +173,12 @@ impl Layout {
     fn json_content(&self, value: &[u8]) -> Option<Content> {
         let Some(mut row) = payload(value)? else { return Some(Content::Deleted) };
         if self.options.flatten.is_enabled {
-            if string(&row, "__deleted").as_deref() == Some("true") {
+            let deleted = self.final_name("__deleted".to_owned());
+            if string(&row, &deleted).as_deref() == Some("true") {
                 return Some(Content::Deleted);
             }
-            row.remove("__deleted");
-            self.options.flatten.fields.named().for_each(|(name, _)| _ = row.remove(&name));
+            row.remove(&deleted);
+            self.options.flatten.fields.named().for_each(|(name, _)| _ = row.remove(&self.final_name(name)));
         } else {
             match string(&row, "op")?.as_str() {
                 "d" => return Some(Content::Deleted),
@@ -208,7 +209,13 @@ impl Layout {
 
     /// The name of the field of the column at `index`.
     fn field_name(&self, index: usize) -> String {
-        self.options.adjustments()[1].field_name(&self.columns[index].name)
+        self.final_name(self.options.adjustments()[1].field_name(&self.columns[index].name))
+    }
+
+    /// The name of a row's field after ReplaceField, which sees rows only if they are flattened.
+    pub(super) fn final_name(&self, field: String) -> String {
+        let renamed = self.value_edits.name(&field).filter(|_| self.options.flatten.is_enabled);
+        renamed.map(str::to_owned).unwrap_or(field)
     }
 
     /// The position of each column, by the name of its field.

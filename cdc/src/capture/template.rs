@@ -26,6 +26,8 @@ pub(super) struct Part<S> {
 enum Content<S> {
     Constant(Value<'static>),
     Slot(S),
+    /// This value, unless the slot is null.
+    Masked(S, Value<'static>),
     /// A struct, which is null if it has a condition and the value of that slot is null.
     Fields(Option<S>, Vec<(String, Part<S>)>),
 }
@@ -37,6 +39,16 @@ impl<S> Part<S> {
 
     pub(super) fn slot(schema: Schema, slot: S) -> Part<S> {
         Part { schema, content: Content::Slot(slot) }
+    }
+
+    /// The same part with `mask` in place of any value but null. A struct stays as it is.
+    pub(super) fn masked(self, mask: Value<'static>) -> Part<S> {
+        let content = match self.content {
+            Content::Slot(slot) | Content::Masked(slot, _) if self.schema.is_optional => Content::Masked(slot, mask),
+            content @ (Content::Constant(Value::Null) | Content::Fields(..)) => content,
+            _ => Content::Constant(mask),
+        };
+        Part { content, ..self }
     }
 
     /// A struct. With a `condition` it is optional, and null whenever that slot is.
@@ -84,8 +96,8 @@ pub(super) struct Template<S> {
 enum Step<S> {
     Bytes(Vec<u8>),
     Slot(S, Encoder),
-    /// The steps of an optional struct, and the bytes that replace them if the slot is null.
-    Optional(S, Vec<Step<S>>, &'static [u8]),
+    /// The steps of an optional struct or of a mask, and the bytes that replace them if the slot is null.
+    Optional(S, Vec<Step<S>>, Box<[u8]>),
 }
 
 #[derive(Debug)]
@@ -178,7 +190,7 @@ fn read_steps<'a, S: Copy>(steps: &[Step<S>], bytes: &mut &'a [u8], slots: &mut 
                 slots.push((*slot, Stored::Json(values.next()?.ok()?)));
                 *bytes = &bytes[values.byte_offset()..];
             }
-            Step::Optional(_, steps, null) => match bytes.strip_prefix(*null) {
+            Step::Optional(_, steps, null) => match bytes.strip_prefix(&null[..]) {
                 Some(rest) => *bytes = rest,
                 None => read_steps(steps, bytes, slots)?,
             },
@@ -217,11 +229,17 @@ impl<S: Copy> Compiler<S> {
             Format::Json { decimals, .. } => Encoder::Json(JsonEncoder::new(&part.schema, false, decimals)),
             Format::Avro => Encoder::Avro(Box::new(AvroEncoder::new(&part.schema))),
         };
+        let encoded = |value: &Value<'_>| {
+            let mut bytes = Vec::new();
+            encoder().encode(value, &mut bytes).expect("a constant has the type of its schema");
+            bytes
+        };
         match &part.content {
-            Content::Constant(value) => {
-                let mut bytes = Vec::new();
-                encoder().encode(value, &mut bytes).expect("a constant has the type of its schema");
-                self.push(&bytes);
+            Content::Constant(value) => self.push(&encoded(value)),
+            Content::Masked(slot, mask) => {
+                let (mask, null) = (encoded(mask), encoded(&Value::Null));
+                self.constant_bytes += mask.len();
+                self.steps.push(Step::Optional(*slot, vec![Step::Bytes(mask)], null.into()));
             }
             Content::Slot(slot) => self.steps.push(Step::Slot(*slot, encoder())),
             Content::Fields(None, fields) => self.compile_fields(fields),
@@ -232,7 +250,7 @@ impl<S: Copy> Compiler<S> {
                 self.push(start);
                 self.compile_fields(fields);
                 let inner = std::mem::replace(&mut self.steps, outer);
-                self.steps.push(Step::Optional(*condition, inner, null));
+                self.steps.push(Step::Optional(*condition, inner, null.into()));
             }
         }
     }

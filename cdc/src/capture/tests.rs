@@ -5,6 +5,7 @@ mod keys;
 mod masks;
 mod options;
 mod transactions;
+mod transforms;
 
 use std::sync::Arc;
 

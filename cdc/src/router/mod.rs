@@ -39,7 +39,7 @@ pub use layout::{LayoutError, TableLayout};
 pub use options::{InvalidOperation, JsonNull, OptionError, RouterOptions};
 pub(crate) use options::{OPERATION_NAME, SETTINGS, set_option};
 pub use placement::{Placement, PlacementError, Target};
-pub(crate) use topic::is_legal as is_topic_name;
+pub(crate) use topic::{TopicRoute, is_legal as is_topic_name};
 pub use topic::{TopicRouteError, matches_whole};
 
 use std::sync::Arc;
@@ -50,7 +50,6 @@ use crate::postgres::pgoutput::{Cell, Relation};
 use dead_letter::Readable;
 use fields::{Fields, Members};
 use placement::NamedPlacement;
-use topic::TopicRoute;
 use value::Value;
 
 /// Memory that expanding one payload may take, in bytes: the default of `max.row.bytes`.

@@ -53,7 +53,7 @@ pub fn matches_whole(pattern: &str, text: &str) -> Option<bool> {
 
 /// A compiled rule from the routing value to a topic.
 #[derive(Debug)]
-pub(super) struct TopicRoute {
+pub(crate) struct TopicRoute {
     /// None for the default regex, whose one group is the whole value.
     regexes: Option<Regexes>,
     replacement: Vec<Part>,
@@ -74,7 +74,7 @@ enum Part {
 }
 
 impl TopicRoute {
-    pub(super) fn new(regex: &str, replacement: &str) -> Result<TopicRoute, TopicRouteError> {
+    pub(crate) fn new(regex: &str, replacement: &str) -> Result<TopicRoute, TopicRouteError> {
         let compile = |pattern: &str| {
             Regex::new(pattern)
                 .map_err(|error| TopicRouteError::Regex { regex: regex.to_owned(), reason: error.to_string() })
@@ -114,20 +114,18 @@ impl TopicRoute {
     /// A value the regex does not match as a whole is the topic itself; of one that it
     /// does, the first match is replaced (Kafka's RegexRouter, which Debezium uses).
     fn name(&self, value: &str) -> String {
+        self.replace(value).unwrap_or_else(|| value.to_owned())
+    }
+
+    /// `value` with its first match replaced; `None` unless the regex matches all of it.
+    pub(crate) fn replace(&self, value: &str) -> Option<String> {
         let Some(regexes) = &self.regexes else {
-            return self.expand(|_| value);
+            return Some(self.expand(|_| value));
         };
-        if !regexes.whole.is_match(value) {
-            return value.to_owned();
-        }
-        let Some(groups) = regexes.first.captures(value) else {
-            return value.to_owned();
-        };
-        let Some(found) = groups.get(0) else {
-            return value.to_owned();
-        };
+        let groups = regexes.first.captures(value).filter(|_| regexes.whole.is_match(value))?;
+        let found = groups.get(0)?;
         let replaced = self.expand(|group| groups.get(group).map_or("", |group| group.as_str()));
-        format!("{}{replaced}{}", &value[..found.start()], &value[found.end()..])
+        Some(format!("{}{replaced}{}", &value[..found.start()], &value[found.end()..]))
     }
 
     fn expand<'v>(&self, group: impl Fn(usize) -> &'v str) -> String {

@@ -6,10 +6,11 @@
 //! ```
 //! A file that defines the outbox event router becomes an outbox connector, and any other a table connector.
 //!
-//! Invariant: every key is translated, listed as ignored, or refused by name; where the file is silent, Debezium's
+//! Invariant: every key but a comment is translated, listed as ignored, or refused by name; where the file is silent, Debezium's
 //! default applies. Messages name keys and never repeat their values, which may be secrets.
 
 mod capture;
+mod chain;
 mod converters;
 mod formats;
 mod known;
@@ -19,7 +20,7 @@ mod syntax;
 mod tables;
 mod transforms;
 
-use std::collections::{BTreeMap, btree_map};
+use std::collections::{BTreeMap, BTreeSet, btree_map};
 use std::ffi::OsString;
 
 use super::keys::{self, PUBLICATION_NAME, SLOT_NAME, SNAPSHOT};
@@ -65,6 +66,8 @@ pub(super) fn translate(mut pairs: Pairs, text: &str) -> DebeziumFile {
     let environment = &environment();
     let is_server = pairs.keys().any(|key| server::is_key(key));
     let mut translation = Translation { is_server, text: text.to_owned(), ..Translation::default() };
+    // In Debezium Server's file, such a key may be a variable.
+    pairs.retain(|name, _| is_server || !syntax::is_comment(name));
     pairs.retain(|name, value| {
         let checked = values::check_single_line(value);
         checked.map_err(|reason| translation.refuse(&redaction::key_name(name, value, text), reason)).is_ok()
@@ -115,6 +118,8 @@ struct Translation {
     /// The entries that no step has taken yet, by Kafka Connect's keys.
     entries: BTreeMap<String, Entry>,
     ignored: Vec<String>,
+    /// The names of the entries that have been applied without being taken.
+    applied: BTreeSet<String>,
     file: DebeziumFile,
 }
 
@@ -221,8 +226,10 @@ impl Translation {
     fn other_keys(&mut self) {
         let handling = if self.is_outbox { known::handling } else { capture::handling };
         for (key, entry) in std::mem::take(&mut self.entries) {
-            let handling = handling(&key, entry.value.as_deref().unwrap_or_default());
-            self.apply(entry, handling);
+            if !self.applied.contains(&entry.name) {
+                let handling = handling(&key, entry.value.as_deref().unwrap_or_default());
+                self.apply(entry, handling);
+            }
         }
     }
 
@@ -232,7 +239,11 @@ impl Translation {
             Handling::Unusable(key, reason) => self.set(key, Entry { value: Err(reason.to_owned()), ..entry }),
             Handling::Ignored => self.ignored.push(entry.name),
             Handling::IgnoredWith(note) => self.warn(format!("{} is ignored: {note}", entry.name)),
-            Handling::Refused(known::UNKNOWN) => self.refuse(&self.printable_name(&entry), known::UNKNOWN),
+            Handling::Unknown => {
+                let name = self.printable_name(&entry);
+                self.warn(format!("{name} is ignored, as in Debezium, which has no such key; check its spelling"));
+            }
+            Handling::Refused(known::UNCERTAIN) => self.refuse(&self.printable_name(&entry), known::UNCERTAIN),
             Handling::Refused(reason) => self.refuse(&entry.name, reason),
         }
     }

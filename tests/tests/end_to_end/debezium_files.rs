@@ -166,7 +166,7 @@ async fn a_key_that_would_change_the_output_is_refused_by_name() {
         "transforms.route.route.by.feild=kind",
         "transforms.route.table.field.event.payload.id=other",
         "transforms.route.tracing.with.context.field.only=false",
-        "a.key.of.the.future=invented-secret",
+        "database.option.of.the.driver=invented-secret",
     ] {
         connector_with(line).await.is_refused_with(line.split_once('=').unwrap().0);
     }
@@ -361,8 +361,13 @@ async fn a_key_that_would_change_a_tables_records_is_refused_by_name() {
         ("", "topic.naming.strategy=com.example.Names"),
         ("", "key.converter=org.apache.kafka.connect.storage.StringConverter"),
         ("", "value.converter=io.apicurio.registry.utils.converter.AvroConverter"),
-        ("transforms=r", "transforms.r.type=org.apache.kafka.connect.transforms.RegexRouter"),
-        (FLATTEN, "transforms.flat.delete.handling.mode=rewrite"),
+        ("transforms=r", "transforms.r.type=org.apache.kafka.connect.transforms.ValueToKey"),
+        ("transforms=r", "transforms.r.type=org.apache.kafka.connect.transforms.MaskField$Key"),
+        ("transforms=r", "transforms.r.type=com.example.RegexRouter"),
+        ("", "truncate.handling.mode=include"),
+        (FLATTEN, "transforms.flat.delete.handling.mode=keep"),
+        (FLATTEN, "transforms.flat.drop.tombstones=no"),
+        (FLATTEN, "transforms.flat.predicate=undefined"),
         (FLATTEN, "transforms.flat.route.by.field=kind"),
         (AVRO_VALUES, "value.converter.value.subject.name.strategy=a.RecordNameStrategy"),
         (AVRO_VALUES, "value.converter.schema.registry.ssl.truststore.location=ca.jks"),
@@ -371,6 +376,71 @@ async fn a_key_that_would_change_a_tables_records_is_refused_by_name() {
         let outcome = read("c.properties", tables_file(&format!("{context} {line}"))).await;
         outcome.is_refused_with(line.split_once('=').unwrap().0);
     }
+}
+
+#[tokio::test]
+async fn the_older_delete_options_apply_unless_the_current_one_is_set() {
+    for (options, mode) in [
+        ("drop.tombstones=true", "drop"),
+        ("drop.tombstones=false", "delete-to-tombstone"),
+        ("delete.handling.mode=REWRITE", "rewrite"),
+        ("delete.handling.mode=rewrite drop.tombstones=false", "rewrite-with-tombstone"),
+        ("delete.handling.mode=none", "tombstone"),
+        ("delete.handling.mode=none drop.tombstones=false", "null-with-tombstone"),
+        ("delete.handling.mode=rewrite delete.tombstone.handling.mode=drop", "drop"),
+    ] {
+        let options = format!(" {options}").replace(' ', " transforms.flat.");
+        let outcome = read("c.properties", tables_file(&format!("{FLATTEN}{options}"))).await;
+        outcome.has(&[("delete.tombstone.handling.mode", mode)]);
+    }
+    let without = format!("{FLATTEN} transforms.flat.drop.tombstones=false tombstones.on.delete=false");
+    read("c.properties", tables_file(&without)).await.has(&[("delete.tombstone.handling.mode", "drop")]);
+}
+
+#[tokio::test]
+async fn a_chain_keeps_its_order_and_is_refused_by_name_where_pillion_would_differ() {
+    let transforms = format!(
+        "{FLATTEN} transforms.hide.type=org.apache.kafka.connect.transforms.ReplaceField$Value \
+         transforms.hide.blacklist=email transforms.hide.predicate=p transforms.hide.negate=true \
+         transforms.route.type=org.apache.kafka.connect.transforms.RegexRouter \
+         transforms.route.regex=(.*) transforms.route.replacement=db_$1 transforms.route.regexp=misspelt \
+         predicates=p predicates.p.type=org.apache.kafka.connect.transforms.predicates.TopicNameMatches \
+         predicates.p.pattern=a.*"
+    );
+    let with = async |lines: &str| read("c.properties", tables_file(&format!("{transforms} {lines}"))).await;
+    let chain = json!([
+        {"regex": "(.*)", "replacement": "db_$1", "type": "RegexRouter"},
+        {"type": "ExtractNewRecordState"},
+        {"exclude": "email", "negate": "true", "topics": "a.*", "type": "ReplaceField$Value"},
+    ]);
+    let accepted = with("transforms=route,flat,hide").await;
+    accepted.has(&[("flatten", "true"), ("transform.chain", &chain.to_string())]);
+    assert!(accepted.stderr.contains("transforms.route.regexp is ignored"), "{}", accepted.stderr);
+    assert!(!accepted.stderr.contains("predicates"), "{}", accepted.stderr);
+    with("transforms=hide transforms.hide.blacklist=before,source").await.has(&[]);
+    for (lines, words) in [
+        ("transforms=hide,flat", "list hide after flat"),
+        ("transforms=hide", "hides no column"),
+        ("transforms=route transforms.route.replacement=$2", "transforms.route.replacement: expected"),
+        ("transforms=route transforms.route.regex=", "transforms.route.regex: expected"),
+        ("transforms=flat,hide predicates.p.pattern=(?!a).*", "predicates.p.pattern: expected"),
+        ("transforms=flat,hide transforms.hide.negate=maybe", "transforms.hide.negate: expected"),
+        ("transforms=flat,hide transforms.hide.renames=a", "transforms.hide.renames: expected"),
+        ("transforms=flat,hide predicates.p.type=a.HasHeaderKey", "transforms.hide.predicate: "),
+    ] {
+        with(lines).await.is_refused_with(words);
+    }
+}
+
+#[tokio::test]
+async fn comments_are_ignored_and_keys_that_debezium_ignores_get_a_warning() {
+    let mut config = as_json(&tables_file(&format!("colum.mask.hash.v2.MD5.with.salt.{SECRET}=a future.key={SECRET}")));
+    (config["//"], config["_comment"], config["#1"]) = (json!("two\nlines"), json!({"a": 1}), json!("${env:UNSET}"));
+    let outcome = read("c.json", json!({"Comment": "outside", "name": "shop", "config": config}).to_string()).await;
+    outcome.has(&[("topic.prefix", "shop")]);
+    assert_eq!(outcome.stderr.matches("has no such key").count(), 2, "{}", outcome.stderr);
+    assert!(outcome.stderr.contains("future.key is ignored") && !outcome.stderr.contains("omment"));
+    connector_with("//=note future.key=1").await.has(&[("route.by.field", "kind")]);
 }
 
 #[tokio::test]

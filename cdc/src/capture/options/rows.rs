@@ -10,6 +10,7 @@ use super::{CaptureOptions, DeleteHandling};
 use crate::capture::metadata::Metadata;
 use crate::capture::names::Adjustment;
 use crate::capture::patterns::{Pattern, invalid};
+use crate::capture::transforms::Chain;
 use crate::capture::{mapping, snapshot};
 use crate::router::{OptionError, is_topic_name};
 
@@ -94,6 +95,9 @@ pub(super) static SETTINGS: Table<CaptureOptions, OptionError> = Table::new(|| [
         "the envelope's fields to add to a flattened record as headers"),
     Row::new("add.headers.prefix", text("text").optional(), "", field!(flatten.headers.prefix),
         "the prefix of their names; default: two underscores; quote this key in TOML"),
+    Row::custom("transform.chain", text("a JSON array of transforms").verbatim(),
+        "", |options, name, list| Chain::parse(name, &list).map(|chain| options.transforms = chain),
+        "the transforms that route topics and mask, remove or rename fields; a Debezium file's are translated to it"),
     Row::custom("preset", any_case(&[("debezium", false), ("readable", true)]),
         "debezium", |options, _, is_readable| options.set_preset(is_readable),
         "the defaults of the next three keys; readable chooses JSON without schemas, decimal strings and ISO 8601 times"),
@@ -125,12 +129,13 @@ pub(super) static SETTINGS: Table<CaptureOptions, OptionError> = Table::new(|| [
 const FORMATS: [(&str, bool); 2] = [("json", false), ("avro", true)];
 const ADJUSTMENTS: [(&str, Adjustment); 3] =
     [("none", Adjustment::None), ("avro", Adjustment::Avro), ("avro_unicode", Adjustment::AvroUnicode)];
-const DELETE_HANDLING: [(&str, DeleteHandling); 5] = [
+const DELETE_HANDLING: [(&str, DeleteHandling); 6] = [
     ("tombstone", DeleteHandling::NullValue),
     ("drop", DeleteHandling::Drop),
     ("rewrite", DeleteHandling::Rewrite),
     ("rewrite-with-tombstone", DeleteHandling::RewriteWithTombstone),
     ("delete-to-tombstone", DeleteHandling::Tombstone),
+    ("null-with-tombstone", DeleteHandling::NullValueWithTombstone),
 ];
 
 /// The settings of table capture. The first is `capture` itself, which every connector has.

@@ -10,7 +10,6 @@ use super::window::{self, column_indexes};
 use crate::capture::fingerprint::{Fingerprint, hash};
 use crate::capture::{CaptureOptions, SelectedColumns};
 use crate::catalog::CapturedTable;
-use crate::postgres::TableName;
 use crate::postgres::pgoutput::{Cell, Change, Column};
 
 /// The limits on the encoded size of one key, of a table's moved keys, and of all requests.
@@ -126,7 +125,7 @@ impl State {
 
     /// Makes the tables' versions depend on the topics that `options` give them.
     pub(crate) fn for_topics(self, options: &CaptureOptions) -> State {
-        State { topic_stem: options.topic(&TableName { schema: String::new(), name: String::new() }), ..self }
+        State { topic_stem: options.topic_stem(), ..self }
     }
 
     /// The encoded state, unless it is the same as at the previous call.

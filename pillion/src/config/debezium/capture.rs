@@ -2,12 +2,13 @@
 
 use pillion_cdc::ConnectorConfig;
 
+use super::chain::{self, FLATTEN_OPTIONS};
 use super::known::{self, Handling};
 use super::{Entry, Translation, formats, simple_name};
 use crate::config::keys::{self, CAPTURE, SNAPSHOT_MODE, TABLE_INCLUDE_LIST, TOPIC_PREFIX, fits};
 
 /// Keys of earlier Debezium releases, and their current names.
-const RENAMED: [(&str, &str); 8] = [
+const RENAMED: [(&str, &str); 9] = [
     ("database.server.name", TOPIC_PREFIX),
     ("table.whitelist", TABLE_INCLUDE_LIST),
     ("table.blacklist", "table.exclude.list"),
@@ -16,18 +17,12 @@ const RENAMED: [(&str, &str); 8] = [
     ("column.whitelist", "column.include.list"),
     ("column.blacklist", "column.exclude.list"),
     ("heartbeat.topics.prefix", "topic.heartbeat.prefix"),
+    ("toasted.value.placeholder", "unavailable.value.placeholder"),
 ];
-
-const DELETE_HANDLING: &str = "delete.tombstone.handling.mode";
-
-/// The options of ExtractNewRecordState that pillion has under the same names.
-const FLATTEN_OPTIONS: [&str; 5] =
-    ["add.fields", "add.fields.prefix", "add.headers", "add.headers.prefix", DELETE_HANDLING];
 
 const JAVA: &str = "Java classes cannot be run; remove this key if the records are correct without it";
 const PARTIAL_SNAPSHOT: &str = "pillion snapshots every row of every captured table; remove this key, or set \
                                 snapshot.mode=no_data and request tables or key ranges with `pillion cdc snapshot`";
-pub(super) const KEEPS_NULL: &str = "pillion never replaces NULL with a column's default";
 
 /// Keys that are refused, the endings of the values with which they are ignored instead, and the reason.
 const REFUSED: &[(&str, &[&str], &str)] = &[
@@ -38,9 +33,11 @@ const REFUSED: &[(&str, &[&str], &str)] = &[
     ("snapshot.include.collection.list", &[], PARTIAL_SNAPSHOT),
     ("snapshot.query.mode", &["select_all"], PARTIAL_SNAPSHOT),
     ("snapshot.select.statement.overrides*", &[], PARTIAL_SNAPSHOT),
+    ("source.struct.version", &["v2"], "pillion writes only version 2 of source; remove this key"),
     ("sourceinfo.struct.maker", &["PostgresSourceInfoStructMaker"], JAVA),
     ("topic.naming.strategy", &["SchemaTopicNamingStrategy"], JAVA),
     ("transaction.metadata.factory", &["DefaultTransactionMetadataFactory"], JAVA),
+    ("truncate.handling.mode", &["skip"], "use skipped.operations=none instead of this key"),
     ("xmin.fetch.interval.ms", &["0"], "source.xmin is always null; remove this key"),
 ];
 
@@ -79,7 +76,7 @@ pub(super) fn translate(translation: &mut Translation) {
     // Debezium adjusts no names by default, even for Avro.
     translation.set_default("schema.name.adjustment.mode", "none");
     translation.set_default("field.name.adjustment.mode", "none");
-    transforms(translation);
+    chain::translate(translation);
     formats::translate(translation);
 }
 
@@ -107,66 +104,5 @@ pub(super) fn handling(key: &str, value: &str) -> Handling {
             Some((key, _)) if key == CAPTURE || ConnectorConfig::is_table_option(key) => Handling::Setting(key),
             _ => known::handling(key, value),
         },
-    }
-}
-
-/// Accepts a chain whose only effective transform is ExtractNewRecordState.
-fn transforms(translation: &mut Translation) {
-    let Some((list_name, list)) = translation.take("transforms") else { return };
-    let mut is_flattened = false;
-    for alias in list.split(',').map(str::trim).filter(|alias| !alias.is_empty()) {
-        let prefix = format!("transforms.{alias}.");
-        let Some((name, class)) = translation.take(&format!("{prefix}type")) else {
-            translation.refuse(&list_name, &format!("it lists {alias}, but {prefix}type is not set"));
-            continue;
-        };
-        if class == "io.debezium.transforms.ExtractNewRecordState" && !is_flattened {
-            is_flattened = true;
-            translation.set("flatten", Entry { name, value: Ok("true".to_owned()) });
-            flatten_options(translation, &prefix);
-        } else if simple_name(&class) == "ActivateTracingSpan" {
-            translation
-                .warn(format!("{name} is ignored: pillion takes the trace context from pillion.context messages"));
-        } else {
-            let reason = format!(
-                "the transform {class} is not supported, only Debezium's ExtractNewRecordState and outbox EventRouter \
-                 are; remove {alias} from {list_name}, and apply it in the sink connector if it is needed"
-            );
-            translation.refuse(&name, &reason);
-        }
-    }
-}
-
-fn flatten_options(translation: &mut Translation, prefix: &str) {
-    let option = |name: &str| translation.peek(&format!("{prefix}{name}")).map(str::to_lowercase);
-    // What the two deprecated options mean. Later releases ignore them, and so use `tombstone`.
-    let keeps_tombstones = option("drop.tombstones").as_deref() == Some("false");
-    let deprecated = match (option("delete.handling.mode").as_deref(), keeps_tombstones) {
-        _ if option(DELETE_HANDLING).is_some() => None,
-        (Some("rewrite"), true) => Some("rewrite-with-tombstone"),
-        (Some("rewrite"), false) => Some("rewrite"),
-        (Some("none"), _) | (_, true) => None,
-        (_, false) => Some("drop"),
-    };
-    for (option, entry) in translation.take_prefixed(prefix) {
-        if let Some(key) = FLATTEN_OPTIONS.into_iter().find(|key| *key == option) {
-            translation.set(key, entry);
-            continue;
-        }
-        let is_off = entry.value.as_ref().is_ok_and(|value| value.eq_ignore_ascii_case("false"));
-        match (option.as_str(), deprecated) {
-            ("drop.tombstones" | "delete.handling.mode", Some(mode)) => {
-                let reason = format!(
-                    "only older Debezium releases apply this option; replace it with {prefix}{DELETE_HANDLING}={mode} \
-                     to keep their behaviour, or remove it"
-                );
-                translation.refuse(&entry.name, &reason);
-            }
-            ("replace.null.with.default", _) if !is_off => translation.apply(entry, Handling::IgnoredWith(KEEPS_NULL)),
-            ("drop.tombstones" | "delete.handling.mode" | "replace.null.with.default" | "plugin.version", _) => {
-                translation.apply(entry, Handling::Ignored);
-            }
-            _ => translation.refuse(&entry.name, "flatten=true does not support this option; remove it"),
-        }
     }
 }

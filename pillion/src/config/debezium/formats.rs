@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::capture::KEEPS_NULL;
+use super::chain::KEEPS_NULL;
 use super::known::Handling;
 use super::{Entry, Translation, converters, simple_name};
 use crate::config::keys::fits;

@@ -16,12 +16,14 @@ pub(super) enum Handling {
     Ignored,
     /// It does not change the records, but the operator should know the difference.
     IgnoredWith(&'static str),
+    /// Debezium does not know it either, and ignores it. It may be a misspelling.
+    Unknown,
     /// It may change the records or the security of a connection.
     Refused(&'static str),
 }
 
-pub(super) const UNKNOWN: &str = "pillion does not know this key and cannot determine whether it changes Debezium's \
-                       output; correct it, or remove it if it has no effect on the output";
+pub(super) const UNCERTAIN: &str = "pillion does not know this key and cannot determine whether it changes Debezium's \
+                       connection or output; correct it, or remove it if it has no effect";
 const TABLES_ONLY: &str = "a file with the outbox event router does not capture ordinary tables; remove this key";
 const TYPES: &str = "pillion formats column types as docs/debezium.md lists them; remove this key if no key, header \
                      or payload has such a type";
@@ -113,14 +115,17 @@ const IGNORED: &[&str] = &[
     "custom.*",
     "database.ApplicationName",
     "database.connectTimeout",
+    "database.exclude.list",
     "database.history*",
     "database.include.list",
     "database.query.timeout.ms",
     "database.server.*",
     "database.socketTimeout",
     "database.tcpKeepAlive",
+    "database.whitelist",
     "datatype.propagate.source.type",
     "errors.*",
+    "event.converting.failure.handling.mode",
     "event.processing.failure.handling.mode",
     "exactly.once.support",
     "executor.shutdown.timeout.ms",
@@ -149,6 +154,8 @@ const IGNORED: &[&str] = &[
     "publication.autocreate.mode",
     "publish.via.partition.root",
     "query.fetch.size",
+    "queue.provider.type",
+    "read.only",
     "record.processing.*",
     "replica.identity.autoset.values",
     "retriable.restart.connector.wait.ms",
@@ -225,8 +232,12 @@ pub(super) fn handling(key: &str, value: &str) -> Handling {
             Handling::Refused(TABLES_ONLY)
         }
         Some((key, Part::Connector | Part::Process)) => Handling::Setting(key),
-        Some((_, Part::Broker)) => Handling::Refused("a connector's file cannot set the broker's keys; use --set"),
-        None => Handling::Refused(UNKNOWN),
+        Some((_, Part::Broker)) => Handling::IgnoredWith("a connector's file cannot set the broker's keys; use --set"),
+        // Debezium passes the first two to its JDBC driver, and the last are Debezium Server's.
+        None if ["database.", "driver.", "debezium."].iter().any(|prefix| key.starts_with(prefix)) => {
+            Handling::Refused(UNCERTAIN)
+        }
+        None => Handling::Unknown,
     }
 }
 

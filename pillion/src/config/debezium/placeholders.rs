@@ -1,7 +1,7 @@
 //! `${…}` in values: Kafka Connect's config providers (KIP-297), `envsubst` templates, and Quarkus' expressions.
 //!
 //! Invariant: a placeholder is resolved or reported, so none reaches a server as a host name or a password. The
-//! exception is `route.topic.replacement`, where `${name}` is a group of the regular expression.
+//! exception is a transform's replacement, where `${name}` is a group of the regular expression.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -161,7 +161,7 @@ fn is_variable(name: &str) -> bool {
 }
 
 fn is_replacement(key: &str) -> bool {
-    key.ends_with("route.topic.replacement")
+    key.ends_with("route.topic.replacement") || (key.contains("transforms.") && key.ends_with(".replacement"))
 }
 
 /// Compose, Terraform and Quarkus each want the dollar sign doubled. `$${` is never valid in a replacement, so what

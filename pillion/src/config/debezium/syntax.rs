@@ -27,8 +27,10 @@ pub(in crate::config) fn json(text: &str) -> Result<Pairs, String> {
     let document = serde_json::from_str(text)
         .map_err(|error| format!("invalid JSON: {error}{}; {expected}", last_key(text, &error)))?;
     let Value::Object(mut members) = document else { return Err(expected.to_owned()) };
+    members.retain(|key, _| !is_comment(key));
     if let Some(config) = members.remove("config") {
-        let Value::Object(config) = config else { return Err(expected.to_owned()) };
+        let Value::Object(mut config) = config else { return Err(expected.to_owned()) };
+        config.retain(|key, _| !is_comment(key));
         let is_wrapper = |key: &&String| matches!(key.as_str(), "name" | "type" | "tasks" | "initial_state");
         if let Some(key) = members.keys().find(|key| !is_wrapper(key)) {
             let key = key_name(key, "-", text);
@@ -43,6 +45,13 @@ pub(in crate::config) fn json(text: &str) -> Result<Pairs, String> {
         }
     };
     members.into_iter().map(pair).collect()
+}
+
+/// Whether a key is one of those that people use as comments, because JSON has none: `//`, `#1`, `_note`, `comment`.
+pub(super) fn is_comment(key: &str) -> bool {
+    let key = key.trim_start();
+    key.starts_with(['/', '#', '_', '$', '-'])
+        || key.get(..7).is_some_and(|start| start.eq_ignore_ascii_case("comment"))
 }
 
 /// Names the last key before a syntax error, if it may be printed.
