@@ -65,6 +65,7 @@ fn table(columns: &str) -> CapturedTable {
         excluded_columns: Vec::new(),
         row_filter: "true".into(),
         publication_entry: 0,
+        storage: Arc::default(),
     }
 }
 

@@ -40,7 +40,7 @@ pub(crate) async fn synchronous_standby(client: &Client, slot: &str) -> Result<O
 /// What a failover would cost, if this server is a primary with standbys.
 pub(crate) async fn warnings(client: &Client, slot: &str, has_tables: bool) -> Result<Vec<String>, ControlError> {
     let (init, repair) = match has_tables {
-        true => ("pillion cdc init --apply", "pillion cdc snapshot"),
+        true => ("pillion cdc init --apply", "pillion cdc resync"),
         false => ("pillion outbox init --apply", "pillion outbox audit --repair"),
     };
     let mut warnings: Vec<String> =

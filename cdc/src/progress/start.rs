@@ -117,7 +117,7 @@ impl StartError {
             _ => return None,
         };
         Some(format!(
-            "{cause}. Start once with {flag} to resume from the slot's position. The tables are then snapshotted again, unless snapshot.mode is no_data; a snapshot does not publish missed deletes"
+            "{cause}. Start once with {flag} to resume from the slot's position. The tables are then resynchronized, or reported as stale if snapshot.mode is no_data"
         ))
     }
 }

@@ -403,7 +403,9 @@ fn bad_requests_are_refused_and_waiting_ones_are_bounded() {
 fn a_stale_table_is_only_reported_where_a_snapshot_would_surprise() {
     let stage = |settings: &[(&str, &str)], state: State| {
         let mut options = SnapshotOptions::default();
-        settings.iter().for_each(|(name, value)| super::SETTINGS.find(name).unwrap().set(&mut options, value).unwrap());
+        settings
+            .iter()
+            .for_each(|(name, value)| _ = super::SETTINGS.find(name).unwrap().set(&mut options, value).unwrap());
         let mut snapshotter = started(&options, state, &[captured("items")], true);
         snapshotter.mark_stale(OID, Cause::Default);
         let stage = snapshotter.state.stale()[&OID].1;
