@@ -5,14 +5,23 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
+use bytes::Bytes;
 use md5::{Digest, Md5};
 use serde::{Deserialize, Serialize};
 
+use super::json::JsonEncoder;
 use super::layout::Layout;
 use super::schema::{Kind, Schema};
 use super::snapshot::Cause;
-use crate::catalog::{CapturedTable, StoredRelation, TypeKind};
+use crate::catalog::{CapturedTable, ColumnDetails, StoredRelation, TypeKind};
 use crate::postgres::pgoutput::Cell;
+
+/// Texts of `bytea`, of an array of it, and of numbers. A column accepts those that fit its type.
+static SAMPLES: [Cell; 3] = [
+    Cell::Text(Bytes::from_static(br"\x01ff")),
+    Cell::Text(Bytes::from_static(br#"{"\\x01ff"}"#)),
+    Cell::Text(Bytes::from_static(b"1.00")),
+];
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
@@ -85,9 +94,13 @@ impl Fingerprint {
         let has_new_files = now.files != self.files;
         // A rewrite stores a new column's default in the rows, and the catalog then no longer shows that it had one.
         let is_filled = added.iter().any(|number| has_new_files || storage.filled_columns.contains(number));
+        // A new column may have the name of one that was added, written and dropped.
+        let is_new = |column: &&ColumnDetails| u32::from(column.number.unsigned_abs()) > self.last_column;
+        let new_columns = table.details.columns.iter().filter(is_new).count() as u32;
+        let has_gap = !added.is_empty() && self.last_column + new_columns < now.last_column;
         let causes = [
             (now.key != self.key, Cause::Key),
-            (now.form != self.form, Cause::Columns),
+            (now.form != self.form || has_gap, Cause::Columns),
             (is_filled, Cause::Default),
             (now.partitions != self.partitions, Cause::PartitionRemoved),
             (now.publication != self.publication, Cause::Publication),
@@ -124,12 +137,14 @@ impl Fingerprint {
         for (number, type_id, column) in
             published(table, layout).filter(|(number, ..)| u32::from(number.unsigned_abs()) <= self.last_column)
         {
-            // A mask is known by its result, which also covers its salt.
-            let masked = match column.masked(&Cell::Text("sample".into())) {
-                Cell::Text(text) => String::from_utf8_lossy(&text).into_owned(),
-                _ => String::new(),
-            };
-            form += &format!("\0{number}\0{}\0{}\0{masked}", column.name, value_form(&column.schema));
+            form += &format!("\0{number}\0{}\0{}\0", column.name, value_form(&column.schema));
+            // Masks, their salts and some modes show only in values.
+            let (encoder, mut written) =
+                (JsonEncoder::new(&column.schema, false, layout.options.types.decimal_format), Vec::new());
+            for sample in &SAMPLES {
+                column.value(sample, false).iter().for_each(|value| encoder.encode(value, &mut written));
+            }
+            form += &String::from_utf8_lossy(&written);
             labels.extend(storage.labels.get(&innermost_type(table, type_id)).into_iter().flatten());
         }
         labels.sort_unstable();
@@ -139,6 +154,7 @@ impl Fingerprint {
             &storage.relations[..storage.relations.len().min((self.partition_count as usize).saturating_add(1))];
         let partitions = relations.get(1..).unwrap_or_default();
         let last_column = table.details.columns.last().map_or(0, |column| column.number.unsigned_abs().into());
+        let last_column = last_column.max(storage.last_dropped.into());
         Fingerprint {
             topic: self.topic,
             key: hash(&layout.key_signature()),

@@ -307,6 +307,13 @@ impl CaptureOptions {
         masks.chain(lists).flat_map(|(option, patterns)| patterns.iter().map(move |pattern| (option, pattern)))
     }
 
+    /// The distinct words in the entries that mask or exclude columns.
+    pub(crate) fn secret_words(&self) -> Vec<String> {
+        let words =
+            self.secret_patterns().flat_map(|pattern| pattern.text.split(|c: char| !c.is_alphanumeric() && c != '_'));
+        words.filter(|word| !word.is_empty()).map(str::to_owned).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
     fn secret_patterns(&self) -> impl Iterator<Item = &Pattern> {
         self.masks.rules.iter().flat_map(|rule| &rule.columns).chain(&self.columns.exclude)
     }

@@ -269,6 +269,10 @@ impl CaptureOptions {
         self.join_topic(&[&self.topics.prefix, "", ""]) + &self.transforms.routing()
     }
 
+    pub(crate) fn routes_topics(&self) -> bool {
+        !self.transforms.routing().is_empty()
+    }
+
     /// A stable text of the field transforms that apply to a table, to be hashed and never logged. Empty without any.
     pub(crate) fn transforms_signature(&self, table: &TableName) -> String {
         self.plan(table).signature

@@ -41,8 +41,8 @@ pub(crate) struct Capture {
     context_headers: Vec<Header>,
     run_id_header: Option<Arc<str>>,
     run_id: u128,
-    /// The connector's name in the cluster.
-    source: String,
+    /// The server's system id and the slot.
+    source: (String, String),
     transactions: Option<NoticeTopic>,
     heartbeats: NoticeTopic,
 }
@@ -61,15 +61,15 @@ impl Capture {
                 .collect(),
             run_id_header: options.has_extended_headers.then(|| RUN_ID_HEADER.into()),
             run_id,
-            source: String::new(),
+            source: Default::default(),
             transactions: NoticeTopic::transactions(options).expect("the options have no problems"),
             heartbeats: NoticeTopic::heartbeats(options).expect("the options have no problems"),
         }
     }
 
-    /// Marks the records as those of the connector with this transactional id.
-    pub(crate) fn of_source(self, source: String) -> Capture {
-        Capture { source, ..self }
+    /// Marks the records as those of this server and slot.
+    pub(crate) fn of_source(self, system_id: &str, slot: &str) -> Capture {
+        Capture { source: (system_id.to_owned(), slot.to_owned()), ..self }
     }
 
     /// The Avro schemas of transaction metadata and heartbeats, as far as these are enabled.
@@ -82,7 +82,7 @@ impl Capture {
     pub(crate) fn layout(&self, table: &Table<'_>) -> Result<Layout, LayoutError> {
         let mut layout = Layout::new(&self.options, &self.database, table)?;
         layout.run_id =
-            stored::run_id(&format!("{}\0{}\0{}", self.source, self.database, table.name.quoted()), self.run_id).into();
+            stored::run_id((&self.source.0, &self.source.1), (&self.database, table.name), self.run_id).into();
         Ok(layout)
     }
 

@@ -10,6 +10,7 @@ use serde_json::value::RawValue;
 use super::avro::MismatchError;
 use super::change::Rows;
 use super::envelope::{Row, Slot};
+use super::hash;
 use super::layout::Layout;
 use super::metadata::Metadata;
 use super::options::DeleteHandling;
@@ -17,11 +18,12 @@ use super::records::write_key;
 use super::schema::{Kind, Schema};
 use super::template::Stored;
 use super::value::Value;
-use crate::postgres::Lsn;
 use crate::postgres::pgoutput::Cell;
+use crate::postgres::{Lsn, TableName};
 
 pub(super) const RUN_ID_HEADER: &str = "__debezium.context.runId";
-/// The length of the start of a run id that identifies the connector and the table, and the UUID version that says so.
+/// The lengths of the starts of a run id that identify the slot and the table, and the server too. The UUID's version says so.
+const SLOT_LENGTH: usize = 8;
 const SOURCE_LENGTH: usize = 15;
 const SOURCE_VERSION: u8 = b'8';
 
@@ -54,6 +56,9 @@ pub(crate) enum Content {
 pub(crate) enum Origin {
     /// This connector, for this table.
     Own,
+    /// A connector with this slot's name on another server. With stored progress, a connector starts only after the
+    /// operator has said that its server replaces that one. The LSNs of the two cannot be compared.
+    FormerServer,
     /// It does not say, but looks like a record of this table, as those of Debezium and of earlier releases do.
     Similar,
     Other,
@@ -64,19 +69,11 @@ pub(crate) fn commit_lsn(id: &[u8]) -> Option<Lsn> {
     std::str::from_utf8(id).ok()?.split_once(':')?.0.parse().ok()
 }
 
-/// A UUID that starts with a hash of `source`, so that a table's records can be told from those of another source.
-pub(super) fn run_id(source: &str, run: u128) -> String {
-    let (source, run) = (<md5::Md5 as md5::Digest>::digest(source), format!("{run:032x}"));
-    let source = format!("{:032x}", u128::from_be_bytes(source.into()));
-    format!(
-        "{}-{}-{}{}-8{}-{}",
-        &source[..8],
-        &source[8..12],
-        char::from(SOURCE_VERSION),
-        &run[13..16],
-        &run[17..20],
-        &run[20..]
-    )
+/// A UUID that starts with hashes of its source, so that a table's records can be told from those of another.
+pub(super) fn run_id((system_id, slot): (&str, &str), (database, table): (&str, &TableName), run: u128) -> String {
+    let slot = hash(format!("{}\0{database}\0{}", slot, table.quoted()).as_bytes());
+    let (server, run) = (hash(system_id.as_bytes()) >> 16, format!("{run:032x}"));
+    format!("{slot:08x}-{server:04x}-{}{}-8{}-{}", char::from(SOURCE_VERSION), &run[13..16], &run[17..20], &run[20..])
 }
 
 impl Layout {
@@ -113,13 +110,29 @@ impl Layout {
         if let Some(values) =
             self.templates.key.as_ref().and_then(|template| template.read(key)?.into_iter().map(decode).collect())
         {
-            return KeyForm::Current(values);
+            let values: Vec<(usize, Value<'static>)> = values;
+            return if values.iter().any(|(index, value)| self.has_other_scale(*index, value)) {
+                KeyForm::Reencoded
+            } else {
+                KeyForm::Current(values)
+            };
         }
         let is_avro = self.templates.key.as_ref().is_none_or(|template| template.subject().is_some());
         match (payload(key).flatten(), payload(&self.key_signature()).flatten()) {
             (Some(stored), Some(current)) if !is_avro && !stored.keys().eq(current.keys()) => KeyForm::Replaced,
             _ => KeyForm::Reencoded,
         }
+    }
+
+    /// Whether `value` is a decimal as text, with more or fewer digits after the point than the column at `index` has.
+    fn has_other_scale(&self, index: usize, value: &Value<'_>) -> bool {
+        const NUMERIC: u32 = 1700;
+        let column = &self.relation.relation.columns[index];
+        let (Value::String(text), NUMERIC, 4..) = (value, column.type_id, column.type_modifier) else { return false };
+        // The modifier's lowest 11 bits are the scale, which is negative if the highest of them is set.
+        let scale = Some((column.type_modifier - 4) & 0x7ff).filter(|scale| *scale < 0x400).unwrap_or(0);
+        text.ends_with(|last: char| last.is_ascii_digit())
+            && text.split_once('.').map_or(0, |(_, digits)| digits.len()) != scale as usize
     }
 
     /// The key of a whole row.
@@ -147,7 +160,11 @@ impl Layout {
             .and_then(|id| id.get(..SOURCE_LENGTH))
             .filter(|source| source.last() == Some(&SOURCE_VERSION))
         {
-            return if self.run_id.starts_with(source) { Origin::Own } else { Origin::Other };
+            let starts = [(source, Origin::Own), (&source[..SLOT_LENGTH], Origin::FormerServer)];
+            return starts
+                .iter()
+                .find(|(start, _)| self.run_id.starts_with(start))
+                .map_or(Origin::Other, |found| found.1);
         }
         let (prefix, name) = (self.options.topic_prefix(), &self.name);
         let envelope = payload(value).flatten().filter(|_| !self.options.flatten.is_enabled);

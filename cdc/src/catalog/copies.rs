@@ -28,6 +28,8 @@ pub(super) type Hiding = Box<dyn Fn(&TableName, &str) -> bool + Send + Sync>;
 /// leaves the name unused for a while.
 pub(super) struct Originals {
     pub(super) hides: Hiding,
+    /// The words of the options' entries. They name hidden columns that were dropped after a copy was made.
+    words: Vec<String>,
     tables: BTreeMap<TableName, Original>,
     /// The names of their hidden columns.
     secrets: BTreeSet<String>,
@@ -43,8 +45,8 @@ struct Original {
 pub(super) type Containers = BTreeMap<u32, TableName>;
 
 impl Originals {
-    pub(super) fn new(hides: Hiding) -> Originals {
-        Originals { hides, tables: BTreeMap::new(), secrets: BTreeSet::new() }
+    pub(super) fn new(hides: Hiding, words: Vec<String>) -> Originals {
+        Originals { hides, words, tables: BTreeMap::new(), secrets: BTreeSet::new() }
     }
 
     pub(super) fn observe(&mut self, tables: &TableSet) {
@@ -53,8 +55,8 @@ impl Originals {
         }
         for table in &tables.catalog.tables {
             let (name, details) = (tables.name(table), tables.details(table.root()));
-            let hidden = details.columns.iter().filter(|column| (self.hides)(name, &column.name));
-            let hidden: Vec<String> = hidden.map(|column| column.name.clone()).collect();
+            let names = details.columns.iter().map(|column| &column.name).chain(&self.words);
+            let hidden: Vec<String> = names.filter(|column| (self.hides)(name, column)).cloned().collect();
             if !hidden.is_empty() {
                 let members = table.members.iter().map(|member| member.oid).collect();
                 self.tables.insert(name.clone(), Original { details: Arc::clone(details), members });

@@ -115,13 +115,13 @@ pub(crate) struct TableTracker {
 }
 
 impl TableTracker {
-    pub(crate) fn new(source: Source, is_excluded: Exclusion, hides: Hiding) -> TableTracker {
+    pub(crate) fn new(source: Source, is_excluded: Exclusion, (hides, words): (Hiding, Vec<String>)) -> TableTracker {
         let (selector, (version, horizon, owners, ignored)) = (Selector::new(&source.tables), Default::default());
         TableTracker {
             source,
             selector,
             is_excluded,
-            originals: Originals::new(hides),
+            originals: Originals::new(hides, words),
             bytes_max: None,
             tables: TableSet::empty(),
             version,
@@ -172,7 +172,7 @@ impl TableTracker {
         if self.tables.excess.is_some() {
             return Ok(&self.tables);
         }
-        let mut tables = self.tables.next(client, selected, &self.is_excluded, &self.source.publication).await?;
+        let mut tables = self.tables.next(client, selected, &self.is_excluded, &self.source).await?;
         for warning in tables.changes_since(&self.tables) {
             tracing::warn!("{warning}");
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::{
-    Attribute, CapturedTable, Catalog, ColumnDetails, Member, OutboxTable, Storage, TableDetails, TypeCatalog,
+    Attribute, CapturedTable, Catalog, ColumnDetails, Member, OutboxTable, Source, Storage, TableDetails, TypeCatalog,
     load_members, publication, storage,
 };
 use crate::postgres::pgoutput::Column;
@@ -49,7 +49,7 @@ impl TableSet {
         client: &Client,
         (selected, unmatched): (Vec<(u32, TableName)>, Vec<TableName>),
         is_excluded: impl Fn(&TableName) -> bool,
-        publication: &str,
+        source: &Source,
     ) -> Result<TableSet, ControlError> {
         let (mut oids, taken): (BTreeSet<u32>, BTreeSet<TableName>) = selected.iter().cloned().unzip();
         let missing = self.catalog.tables.iter().filter(|table| {
@@ -83,9 +83,9 @@ impl TableSet {
         };
         let mut tables: Vec<OutboxTable> = groups.into_iter().filter_map(table).collect();
         tables.sort_by(|one, other| one.name().cmp(other.name()));
-        let storage = storage::load(client, &tables, publication).await?;
+        let storage = storage::load(client, &tables, source).await?;
         tables.retain(|table| storage.contains_key(&table.root().oid));
-        let publication = publication::load(client, publication, &mut tables).await?;
+        let publication = publication::load(client, &source.publication, &mut tables).await?;
         Ok(TableSet {
             catalog: Catalog { tables, unmatched, publication },
             names,

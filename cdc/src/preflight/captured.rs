@@ -81,8 +81,12 @@ pub(crate) async fn is_first_start(client: &Client, config: &ConnectorConfig) ->
 pub(crate) fn tracker(config: &ConnectorConfig) -> TableTracker {
     let (lists, masks) = (config.capture.clone(), config.capture.clone());
     let is_excluded = Box::new(move |table: &_| lists.excludes(table));
-    TableTracker::new(config.source(), is_excluded, Box::new(move |table, column| masks.hides(table, column)))
-        .with_bytes_max(config.description_bytes_max())
+    TableTracker::new(
+        config.source(),
+        is_excluded,
+        (Box::new(move |table, column| masks.hides(table, column)), config.capture.secret_words()),
+    )
+    .with_bytes_max(config.description_bytes_max())
 }
 
 /// The tables that `config` selects now.

@@ -197,3 +197,20 @@ async fn a_shadow_table_is_captured_only_under_the_masked_name() -> Result<()> {
     assert!(has(&recorder, "people", "c", 1) && !mentions(&recorder, "clear text"));
     Ok(running.stop().await?)
 }
+
+#[tokio::test]
+async fn a_backup_does_not_expose_a_masked_column_that_its_original_has_lost() -> Result<()> {
+    let (server, client, recorder) =
+        database("create table people (id int primary key, ssn text); insert into people values (0, 'clear text')")
+            .await?;
+    let options = [("column.mask.with.3.chars", "public.people.ssn"), ("snapshot.mode", "initial")];
+    let config = || with(config(&server, ".*"), &options);
+    let running = start(config(), &recorder);
+    until("the snapshot", || has(&recorder, "people", "r", 0)).await;
+    running.stop().await?;
+    client.batch_execute("create table backup (like people including all); insert into backup table people; alter table people drop ssn").await?;
+    let running = start(config(), &recorder);
+    running.until_left_out("public.backup", "masked or excluded").await;
+    assert!(!mentions(&recorder, "clear text"));
+    Ok(running.stop().await?)
+}

@@ -186,11 +186,19 @@ async fn no_key_is_deleted_if_a_row_may_only_look_deleted() -> Result<()> {
     let cases = [
         ("schemas.enable=true", "ALTER TABLE items ALTER id TYPE bigint", "keys in an earlier encoding"),
         ("schemas.enable=false", "ALTER TABLE items ALTER id TYPE text", "keys in an earlier encoding"),
+        ("schemas.enable=false", "ALTER TABLE items ALTER id TYPE numeric(9,2)", "keys in an earlier encoding"),
         ("on.error=skip", "ALTER TABLE items ADD grid int[] DEFAULT '{{1},{2}}'", "left rows unpublished"),
         ("message.key.columns=public.items:name", "TRUNCATE items", "the record key is not unique"),
     ];
     for (setting, migration, reason) in cases {
-        let setup = Setup::new(&format!("{ITEMS}; ALTER TABLE items REPLICA IDENTITY FULL"), &[setting]).await?;
+        let setup = Setup::new(
+            &format!(
+                "{ITEMS}; ALTER TABLE items REPLICA IDENTITY FULL; {}",
+                if migration.contains("numeric") { "ALTER TABLE items ALTER id TYPE numeric(7)" } else { "" }
+            ),
+            &[setting],
+        )
+        .await?;
         setup.start().await?.terminate().await?;
         setup.run(migration).await?;
         let mut running = setup.spawn()?;
@@ -212,4 +220,59 @@ async fn records_that_retention_has_removed_are_reported_and_unverifiable() -> R
     running.terminate().await?;
     assert_eq!(setup.count("d").await?, 4);
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn events_that_leave_no_trace_in_the_catalog_are_noticed() -> Result<()> {
+    let tables = "CREATE PUBLICATION pillion_tables FOR ALL TABLES; ALTER TABLE items ADD data bytea DEFAULT 'ab'";
+    let mut setup = Setup::new(&format!("{ITEMS}; {tables}"), &["binary.handling.mode=base64"]).await?;
+    setup.start().await?.terminate().await?;
+    let reverted_swap = "CREATE TABLE other (LIKE items INCLUDING ALL); INSERT INTO other TABLE items; ALTER TABLE items RENAME TO aside;
+        ALTER TABLE other RENAME TO items; DELETE FROM items WHERE id = 1; INSERT INTO items VALUES (7); DROP TABLE items; ALTER TABLE aside RENAME TO items";
+    let migrations = [
+        reverted_swap,
+        "ALTER TABLE items ADD a int; UPDATE items SET a = 1; ALTER TABLE items DROP a, ADD a int",
+        "ALTER TABLE items ADD b int, ADD c int; UPDATE items SET b = 1; ALTER TABLE items RENAME b TO x; ALTER TABLE items RENAME c TO b; ALTER TABLE items RENAME x TO c",
+        "CREATE TYPE size AS ENUM ('s'); ALTER TABLE items ADD size size; UPDATE items SET size = 's'; ALTER TYPE size RENAME VALUE 's' TO 'small'",
+    ];
+    for (statements, setting) in migrations
+        .map(|sql| (sql, "binary.handling.mode=base64"))
+        .into_iter()
+        .chain([("SELECT", "binary.handling.mode=hex")])
+    {
+        setup.run(statements).await?;
+        setup.settings.push(setting.to_owned());
+        let mut running = setup.spawn()?;
+        until_logged(&running, FRESH).await?;
+        setup.command("cdc audit").succeed().await?;
+        running.terminate().await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_insert_from_before_the_first_start_gets_a_later_migration() -> Result<()> {
+    let setup =
+        Setup::new("CREATE TYPE size AS ENUM ('s'); CREATE TABLE items (id int PRIMARY KEY, size size)", &[]).await?;
+    setup.command("cdc init --apply").succeed().await?;
+    setup
+        .run("INSERT INTO items SELECT generate_series(1, 6), 's'; ALTER TYPE size RENAME VALUE 's' TO 'small'")
+        .await?;
+    let mut running = setup.start().await?;
+    assert_eq!(setup.command("cdc audit --json").json().await?[0]["equal"], 6);
+    running.terminate().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_server_deletes_the_rows_that_only_its_predecessor_had() -> Result<()> {
+    let mut setup = Setup::new(ITEMS, &[]).await?;
+    setup.start().await?.terminate().await?;
+    setup.postgres = Server::start().await?;
+    setup.postgres.connect().await?.batch_execute(&ITEMS.replace("1, 6", "3, 8")).await?;
+    setup.settings.push("adopt.slot=true".to_owned());
+    let mut running = setup.spawn()?;
+    until_logged(&running, FRESH).await?;
+    assert_eq!(setup.command("cdc audit --json").json().await?[0]["equal"], 6);
+    assert_eq!(setup.count("d").await?, 2);
+    running.terminate().await
 }

@@ -156,7 +156,8 @@ impl Auditor<'_> {
     async fn run(&self, named: &[TableName]) -> Result<Vec<TableAudit>, AuditError> {
         let (config, url) = (self.config, self.control.url());
         let (stored, tables) = self.tables(named).await?;
-        let capture = Capture::new(&config.capture, url.database(), 0).of_source(stored.source.transactional_id());
+        let capture =
+            Capture::new(&config.capture, url.database(), 0).of_source(&stored.source.system_id, &config.slot);
         let (mut reader, mut registry) =
             (Reader::new(config, url, None), Registry::new(&config.capture.registry).map_err(AuditError::not_ready)?);
         // Layouts are large, so each stage builds its own.
@@ -299,15 +300,19 @@ impl Auditor<'_> {
         entries: &mut Sorter<Keyed<Summary>>,
     ) -> Result<(), AuditError> {
         let (mut reader, positions) = (TopicReader::new(self.client, layout.topic(), extent), layout.field_positions());
+        // A router may give several tables one topic.
+        let is_routed = self.config.capture.routes_topics();
         while let Some(records) = reader.next().await.map_err(AuditError::cluster)? {
             for record in &records {
                 let header = |name: &str| record.headers.iter().rfind(|header| &*header.key == name)?.value.as_deref();
-                if layout.origin(header, record.value.as_deref().unwrap_or_default()) == Origin::Other
-                    && record.value.is_some()
-                {
-                    continue;
-                }
-                let (content, commit) = (layout.content(record.value.as_deref()), header("id").and_then(commit_lsn));
+                let origin = record.value.as_deref().map_or(Origin::Own, |value| layout.origin(header, value));
+                let content = match origin {
+                    Origin::Other if is_routed => continue,
+                    Origin::Other => Content::Unknown,
+                    _ => layout.content(record.value.as_deref()),
+                };
+                let commit =
+                    header("id").and_then(commit_lsn).filter(|_| matches!(origin, Origin::Own | Origin::Similar));
                 let Some(key) = &record.key else {
                     subject
                         .truncates

@@ -24,6 +24,10 @@ pub(super) struct First {
     /// Whether the topic has records.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) has_published: bool,
+    /// Whether an insert from before the scan's start may be published in place of an `r`. It may not if the table was
+    /// altered after it, which no fingerprint would show.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) trusts_backlog: bool,
 }
 
 /// The keys that the scan has yet to read.
@@ -84,8 +88,8 @@ impl<'a> Unread<'a> {
 }
 
 impl First {
-    /// `has_room`: whether [`begun`](Self::begun) may grow.
-    pub(super) fn plan(&self, unread: &Unread<'_>, change: &Change, has_room: bool) -> Plan {
+    /// `may_grow`: whether [`begun`](Self::begun) may grow.
+    pub(super) fn plan(&self, unread: &Unread<'_>, change: &Change, may_grow: bool) -> Plan {
         let Some((old, new)) = window::keys(change, &unread.indexes) else { return Plan::default() };
         let ended = old.as_deref().and_then(window::text_key).filter(|key| self.begun.contains(key));
         let withholds_old = ended.is_none() && old.as_ref().is_some_and(|key| unread.contains(key));
@@ -95,7 +99,7 @@ impl First {
         let is_unread = new.as_ref().is_some_and(|key| unread.contains(key));
         let is_whole =
             !matches!(change, Change::Insert { new } | Change::Update { new, .. } if new.contains(&Cell::Unchanged));
-        let may_begin = has_room && is_whole && !withholds_old && (is_unread || unread.is_unordered());
+        let may_begin = may_grow && is_whole && !withholds_old && (is_unread || unread.is_unordered());
         let begun = new.as_deref().filter(|_| may_begin).and_then(window::text_key);
         Plan { withholds_old, withholds_new: is_unread && begun.is_none(), ended, begun }
     }

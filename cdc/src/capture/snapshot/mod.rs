@@ -238,6 +238,9 @@ impl Snapshotter {
                 }
             } else if start.is_some() {
                 self.resume(oid);
+                if self.state.fingerprint(oid).is_none() && table.storage.is_recently_altered {
+                    self.mark_stale(oid, Cause::Upgrade);
+                }
             }
             self.announce(oid);
             self.announce_stale(oid);
@@ -260,7 +263,8 @@ impl Snapshotter {
         if self.options.reads_tables() {
             self.scan_again(oid);
             let withholds = self.options.mode == Mode::Initial && table.storage.allows_snapshot && self.has_key(oid);
-            self.state.job_mut(oid).first = withholds.then(First::default);
+            self.state.job_mut(oid).first =
+                withholds.then(|| First { trusts_backlog: !table.storage.is_recently_altered, ..First::default() });
         }
     }
 
@@ -477,8 +481,8 @@ impl Snapshotter {
         xid: u32,
         change: &mut Change,
     ) -> bool {
-        if self.tables.get(&oid).is_some_and(|table| table.name != *name) {
-            self.mark_stale(oid, Cause::Gap);
+        if self.tables.get(&oid).is_none_or(|table| table.name != *name) {
+            self.misdirected(name, oid);
         }
         if self.state.job(oid).is_none() {
             return self.options.mode != Mode::InitialOnly;
@@ -502,7 +506,8 @@ impl Snapshotter {
         let (first, index) = (job.first.as_ref()?, scan_index(table)?);
         let key = job.position.as_ref().map_or(&index.columns, |position| &position.order.columns);
         let unread = Unread::new(columns, key, job.position.as_ref(), job.since.is_some())?;
-        Some(first.plan(&unread, change, self.state.has_room_to_begin()))
+        let is_current = job.since.is_some() || (first.trusts_backlog && columns == table.columns);
+        Some(first.plan(&unread, change, is_current && self.state.has_room_to_begin()))
     }
 
     fn note(&mut self, oid: u32, plan: Plan, is_published: bool) {

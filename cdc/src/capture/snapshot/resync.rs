@@ -1,9 +1,10 @@
 //! Decides whether a stale table is resynchronized or reported, and moves it through the stages.
 
+use super::first::First;
 use super::options::{Mode, ResyncMode};
 use super::{Cause, Hold, Notice, Snapshotter, Stage, Stale};
 use crate::capture::{Fingerprint, hash};
-use crate::postgres::Lsn;
+use crate::postgres::{Lsn, TableName};
 
 impl Snapshotter {
     /// The records of the table `oid` can no longer be trusted to equal its rows.
@@ -14,8 +15,12 @@ impl Snapshotter {
         let is_running = self.state.stale().get(&oid).is_some_and(|stale| !stale.is_held());
         let needs_rows = cause == Cause::Gap && self.options.reads_tables();
         if self.state.job(oid).and_then(|job| job.first.as_ref()).is_some_and(|first| !first.has_published) {
-            // Only the rows that were read are out of date.
+            // Only the rows that were read, and the changes that are still to come, are out of date.
             self.active.take_if(|active| active.oid == oid);
+            if self.state.job(oid).is_some_and(|job| job.since.is_some() || job.first != Some(First::default())) {
+                let job = self.state.job_mut(oid);
+                (job.since, job.first) = (None, Some(First::default()));
+            }
         } else if self.options.mode == Mode::InitialOnly && !is_running {
             if needs_rows {
                 self.scan_again(oid);
@@ -27,6 +32,18 @@ impl Snapshotter {
                 self.scan_again(oid);
             }
             self.set_stale(oid, Some(Stale(cause, Stage::Held(Hold::Mode))));
+        }
+    }
+
+    /// A change of the table `oid` goes to the topic of `name`, which is no longer its own. The table's topic lacks the
+    /// change, and that of the table which has the name now gets a record of another table's row.
+    pub(super) fn misdirected(&mut self, name: &TableName, oid: u32) {
+        self.mark_stale(oid, Cause::Gap);
+        if let Some(owner) = self.tables.values().find(|table| table.name == *name).map(|table| table.details.oid) {
+            if self.state.job(owner).is_some_and(|job| job.first.is_some()) {
+                self.state.job_mut(owner).first = None;
+            }
+            self.mark_stale(owner, Cause::Gap);
         }
     }
 
@@ -48,7 +65,7 @@ impl Snapshotter {
         let running = self.state.stale().get(&oid).filter(|stale| !stale.is_held()).map(|stale| stale.0);
         let is_first = self.state.job(oid).is_some_and(|job| job.is_automatic()) && running.is_none();
         let cause = match running {
-            Some(kept @ (Cause::Gap | Cause::Request | Cause::Unfinished)) => kept,
+            Some(kept @ (Cause::Gap | Cause::Topic | Cause::Request | Cause::Unfinished)) => kept,
             _ if is_first && !matches!(cause, Cause::Gap | Cause::Request) => Cause::Unfinished,
             _ => cause,
         };
@@ -60,7 +77,8 @@ impl Snapshotter {
     /// The size above which a table is only reported. Rows that its topic lacks altogether are always published.
     pub(super) fn table_bytes_max(&self, oid: u32) -> Option<u64> {
         let Stale(cause, stage) = *self.state.stale().get(&oid)?;
-        let is_limited = stage == Stage::Rows && !matches!(cause, Cause::Gap | Cause::Request | Cause::Unfinished);
+        let is_limited =
+            stage == Stage::Rows && !matches!(cause, Cause::Gap | Cause::Topic | Cause::Request | Cause::Unfinished);
         (is_limited && self.options.resync == ResyncMode::Auto).then_some(self.options.resync_bytes_max)
     }
 

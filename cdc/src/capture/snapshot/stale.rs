@@ -31,6 +31,8 @@ pub(crate) enum Cause {
     /// A first snapshot ended early, and it had withheld changes.
     Unfinished,
     Request,
+    /// The table has no fingerprint to compare with.
+    Upgrade,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -75,6 +77,7 @@ impl Cause {
             Cause::Publication => "the publication was altered",
             Cause::Topic => "the topic was deleted or replaced",
             Cause::Unfinished => "the first snapshot was not completed",
+            Cause::Upgrade => "the table was altered shortly before pillion was upgraded",
             Cause::Request => "a resynchronization was requested",
         }
     }

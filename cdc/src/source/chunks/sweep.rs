@@ -18,7 +18,7 @@ use super::Reader;
 use crate::capture::snapshot::{Failure, Hold};
 use crate::capture::stored::{Content, KeyForm, Origin, commit_lsn};
 use crate::capture::{Layout, StaleKey};
-use crate::config::ConnectorConfig;
+use crate::config::{ConnectorConfig, Delivery};
 use crate::postgres::{Lsn, PostgresUrl};
 use crate::publish::KafkaCluster;
 use crate::readback::{Entry, Extent, Keyed, ReadError, Sorted, Sorter, TopicReader, key_hash, next_key};
@@ -146,6 +146,8 @@ struct Classifier<'a> {
     layout: &'a Layout,
     /// The commits of the snapshot and of the changes after it. A later one is of a history that a restore has undone.
     current: std::ops::RangeInclusive<Lsn>,
+    /// Whether the connector stores its progress, so that two servers cannot use one slot name by accident.
+    has_progress: bool,
     partition: i32,
     /// Whether the partition has had a record that is certainly ours, and the last commit among those that may be.
     has_own: bool,
@@ -163,13 +165,19 @@ impl Classifier<'_> {
         let header = |name: &str| record.headers.iter().rfind(|header| &*header.key == name)?.value.as_deref();
         let (origin, commit) = (self.layout.origin(header, value), header("id").and_then(commit_lsn));
         self.has_own |= origin == Origin::Own;
-        let mut is_foreign = origin == Origin::Other || (origin == Origin::Similar && self.has_own);
+        let mut is_foreign = match origin {
+            Origin::Own => false,
+            Origin::FormerServer => self.has_own || !self.has_progress,
+            Origin::Similar => self.has_own,
+            Origin::Other => true,
+        };
         self.is_interleaved |= is_foreign && self.has_own;
         if origin == Origin::Similar && commit.is_some() && std::mem::replace(&mut self.last_similar, commit) > commit {
             // One server's commits ascend.
             (is_foreign, self.is_interleaved) = (true, true);
         }
-        if !is_foreign && commit.is_some_and(|commit| self.current.contains(&commit)) {
+        if !is_foreign && origin != Origin::FormerServer && commit.is_some_and(|commit| self.current.contains(&commit))
+        {
             return Status::Current;
         }
         match self.layout.content(Some(value)) {
@@ -208,6 +216,7 @@ impl Sweeper {
         let mut classifier = Classifier {
             layout: &layout,
             current,
+            has_progress: self.order.config.delivery == Delivery::ExactlyOnce,
             partition: -1,
             has_own: false,
             last_similar: None,

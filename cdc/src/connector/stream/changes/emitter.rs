@@ -66,9 +66,8 @@ impl<'a> Emitter<'a> {
         url: &PostgresUrl,
         writer: &mut Writer<'_, P>,
     ) -> Result<Emitter<'a>, Ended> {
-        let source = SourceName { system_id: writer.committed().system_id.clone(), slot: config.slot.clone() };
-        let capture =
-            Capture::new(&config.capture, url.database(), rand::random()).of_source(source.transactional_id());
+        let capture = Capture::new(&config.capture, url.database(), rand::random())
+            .of_source(&writer.committed().system_id, &config.slot);
         let mut schemas = Schemas::new(config)?;
         schemas.register(capture.subjects().collect(), writer).await?;
         Ok(Emitter {

@@ -11,6 +11,7 @@ mod relations;
 mod reselect;
 mod schemas;
 mod topics;
+mod vanished;
 
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -34,7 +35,7 @@ use admission::{Admission, table_problem};
 use deletes::Deletes;
 use emitter::{Emitter, Output};
 use heartbeat::Heartbeat;
-use relations::{Relations, Resolved, Target};
+use relations::{Relations, Resolved};
 use topics::Topics;
 
 /// Rows of a chunk after which other tasks get to run, such as the one that reads the next chunk.
@@ -284,7 +285,7 @@ impl<'a> ChangeHandler<'a> {
                 let (oid, columns) = (target.details.oid, &target.described.relation.columns);
                 let is_skipped_truncate = change == Change::Truncate && self.emitter.skips_truncate(target);
                 let is_sent = self.snapshots.update(|snapshotter| {
-                    let cause = described.and_then(|relation| vanished(self.config, snapshotter, target, relation));
+                    let cause = vanished::find(self.config, snapshotter, target, described, (transaction_id, &change));
                     cause
                         .or(is_skipped_truncate.then_some(Cause::Truncated))
                         .into_iter()
@@ -292,7 +293,7 @@ impl<'a> ChangeHandler<'a> {
                     snapshotter.change(&target.name, oid, columns, transaction_id, &mut change)
                 });
                 if is_sent {
-                    self.topics.open(&target.name, oid, &mut self.snapshots, output.writer).await?;
+                    self.topics.open(&target.name, &mut self.snapshots, output.writer).await?;
                     outcome = self.emitter.change(target, &mut change, &mut output).await;
                     if self.emitter.take_skipped() {
                         self.snapshots.update(|snapshotter| snapshotter.row_skipped(oid));
@@ -344,7 +345,7 @@ impl<'a> ChangeHandler<'a> {
             (output.position.table, output.lsn, has_chunk) = (target.name.to_string().into(), chunk.lsn, true);
             for (index, row) in chunk.rows.into_iter().enumerate() {
                 if index == 0 {
-                    self.topics.open(&target.name, oid, &mut self.snapshots, output.writer).await?;
+                    self.topics.open(&target.name, &mut self.snapshots, output.writer).await?;
                 }
                 if let Err(ended) = self.emitter.snapshot_row(target, (index, &row), &mut output).await {
                     self.skip((oid, chunk.table.name.clone()), &table_problem(ended)?, writer).await?;
@@ -401,19 +402,6 @@ impl<'a> ChangeHandler<'a> {
         self.store_state(writer);
         Ok(())
     }
-}
-
-/// Finds a column or a partition that a change has and the table no longer has. It may have come and gone between two
-/// fingerprints. `relation` is the table or partition that the change was made in.
-fn vanished(config: &ConnectorConfig, snapshotter: &Snapshotter, target: &Target, relation: u32) -> Option<Cause> {
-    let table = snapshotter.tables().get(&target.details.oid)?;
-    if table.is_partitioned && relation != table.details.oid && !table.partitions.contains(&relation) {
-        return Some(Cause::PartitionRemoved);
-    }
-    let mut names = target.described.relation.columns.iter().map(|column| &column.name);
-    names
-        .any(|name| table.details.column(name).is_none() && config.capture.includes(&table.name, name))
-        .then_some(Cause::Columns)
 }
 
 fn now_micros() -> i64 {

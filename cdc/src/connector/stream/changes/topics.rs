@@ -18,6 +18,8 @@ use crate::source::chunks::Snapshots;
 
 /// The time between two checks of the ids, for each 1,000 topics.
 const INTERVAL: Duration = Duration::from_secs(5);
+/// Beyond this many written tables, those that are no longer captured are forgotten.
+const WRITTEN_MAX: usize = 10_000;
 
 pub(super) struct Topics<'a> {
     config: &'a ConnectorConfig,
@@ -64,27 +66,28 @@ impl<'a> Topics<'a> {
                 }
             }
         }
-        self.written.retain(|name| tables.iter().any(|table| table.name == *name));
+        if self.written.len() > WRITTEN_MAX {
+            self.written.retain(|name| tables.iter().any(|table| table.name == *name));
+        }
         snapshots.set_tables(tables, &used);
         snapshots.update(|snapshotter| ids.into_iter().for_each(|(oid, id)| snapshotter.set_topic(oid, id)));
         Ok(())
     }
 
-    /// Precedes each record of the table `oid`, so that no commit has a record without its topic's id.
+    /// Precedes each record of a table, so that no commit has a record without its topic's id.
     pub(super) async fn open<P: Publisher>(
         &mut self,
         name: &TableName,
-        oid: u32,
         snapshots: &mut Snapshots,
         writer: &mut Writer<'_, P>,
     ) -> Result<(), Ended> {
-        if self.written.contains(name)
-            || snapshots.snapshotter().tables().get(&oid).is_none_or(|table| table.name != *name)
-        {
+        if self.written.contains(name) {
             return Ok(());
         }
         self.written.insert(name.clone());
-        Box::pin(self.read_ids(&[oid], snapshots, writer)).await
+        let owner = snapshots.snapshotter().tables().values().find(|table| table.name == *name);
+        let oids = Vec::from_iter(owner.map(|table| table.details.oid));
+        Box::pin(self.read_ids(&oids, snapshots, writer)).await
     }
 
     /// Reads the ids of the topics that have existed, if that is due.
