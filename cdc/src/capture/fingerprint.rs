@@ -13,6 +13,7 @@ use super::json::JsonEncoder;
 use super::layout::Layout;
 use super::schema::{Kind, Schema};
 use super::snapshot::Cause;
+use super::value::Value;
 use crate::catalog::{CapturedTable, ColumnDetails, StoredRelation, TypeKind};
 use crate::postgres::pgoutput::Cell;
 
@@ -87,13 +88,15 @@ impl Fingerprint {
     /// Compares the table with this earlier fingerprint, which reflected every transaction before `horizon`.
     pub(crate) fn compare(&self, table: &CapturedTable, layout: &Layout, horizon: u32) -> Verdict {
         let (now, storage) = (self.retake(table, layout), &table.storage);
-        let added: Vec<i16> = published(table, layout)
-            .map(|(number, ..)| number)
-            .filter(|number| u32::from(number.unsigned_abs()) > self.last_column)
+        let added: Vec<_> = published(table, layout)
+            .filter(|(number, ..)| u32::from(number.unsigned_abs()) > self.last_column)
             .collect();
         let has_new_files = now.files != self.files;
         // A rewrite stores a new column's default in the rows, and the catalog then no longer shows that it had one.
-        let is_filled = added.iter().any(|number| has_new_files || storage.filled_columns.contains(number));
+        let is_filled = added.iter().any(|(number, _, column)| {
+            let masks_null = column.value(&Cell::Null, false).is_ok_and(|value| value != Value::Null);
+            has_new_files || storage.filled_columns.contains(number) || masks_null
+        });
         // A new column may have the name of one that was added, written and dropped.
         let is_new = |column: &&ColumnDetails| u32::from(column.number.unsigned_abs()) > self.last_column;
         let new_columns = table.details.columns.iter().filter(is_new).count() as u32;

@@ -37,7 +37,7 @@ mod tests;
 pub(crate) use change::{Change, Rows};
 pub(crate) use context::CONTEXT_PREFIX;
 pub use envelope::is_envelope_field;
-pub(crate) use error::LayoutError;
+pub(crate) use error::{ChangeError, LayoutError};
 pub(crate) use fingerprint::{Fingerprint, Probe, Verdict, hash};
 pub(crate) use history::SelectedColumns;
 pub(crate) use layout::{Layout, Reselect, Table, default_key, describe};

@@ -234,6 +234,7 @@ async fn events_that_leave_no_trace_in_the_catalog_are_noticed() -> Result<()> {
         "ALTER TABLE items ADD a int; UPDATE items SET a = 1; ALTER TABLE items DROP a, ADD a int",
         "ALTER TABLE items ADD b int, ADD c int; UPDATE items SET b = 1; ALTER TABLE items RENAME b TO x; ALTER TABLE items RENAME c TO b; ALTER TABLE items RENAME x TO c",
         "CREATE TYPE size AS ENUM ('s'); ALTER TABLE items ADD size size; UPDATE items SET size = 's'; ALTER TYPE size RENAME VALUE 's' TO 'small'",
+        "ALTER TABLE items REPLICA IDENTITY FULL; UPDATE items SET name = 'b'; ALTER TABLE items DROP id, ADD uid uuid PRIMARY KEY DEFAULT gen_random_uuid()",
     ];
     for (statements, setting) in migrations
         .map(|sql| (sql, "binary.handling.mode=base64"))

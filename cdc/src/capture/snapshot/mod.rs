@@ -232,9 +232,9 @@ impl Snapshotter {
             changed.push(Arc::clone(self.tables.entry(oid).or_insert(Arc::new(table.clone()))));
             self.retries.remove(&oid);
             if self.is_new(table) {
-                self.state.add_table(table, self.options.mode == Mode::InitialOnly);
+                let has_returned = self.state.add_table(table, self.options.mode == Mode::InitialOnly);
                 if start != Some(true) {
-                    self.add_table(table, used.contains(&oid));
+                    self.add_table(table, used.contains(&oid) || (has_returned && !self.options.reads_tables()));
                 }
             } else if start.is_some() {
                 self.resume(oid);
@@ -245,7 +245,7 @@ impl Snapshotter {
             self.announce(oid);
             self.announce_stale(oid);
         }
-        for oid in self.state.retain_tables(|oid| self.tables.contains_key(&oid)) {
+        for oid in self.state.retain_tables(|oid| self.tables.contains_key(&oid), !self.options.reads_tables()) {
             let stopped = Notice::Stopped("the table is no longer captured");
             self.notices.extend(previous.get(&oid).map(|table| (table.name.clone(), stopped)));
         }
@@ -254,9 +254,9 @@ impl Snapshotter {
         changed
     }
 
-    fn add_table(&mut self, table: &CapturedTable, is_topic_used: bool) {
+    fn add_table(&mut self, table: &CapturedTable, has_gap: bool) {
         let oid = table.details.oid;
-        if is_topic_used {
+        if has_gap {
             return self.mark_stale(oid, Cause::Gap);
         }
         self.set_stale(oid, None);

@@ -1,6 +1,6 @@
 //! The snapshot state that is stored in the progress record, as JSON. Every commit carries it, so each part is bounded.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +18,7 @@ const MOVED_BYTES_MAX: usize = 8 << 10;
 const REQUESTS_BYTES_MAX: usize = 64 << 10;
 /// The limit on all keys that the first snapshots ever add to [`First::begun`]. Each addition encodes the state again.
 const BEGUN_BYTES_MAX: usize = 16 << 10;
+const FORMER_MAX: usize = 1000;
 
 /// The values of a key's columns, or of its first columns, in PostgreSQL's text format.
 pub(crate) type Key = Vec<String>;
@@ -39,6 +40,9 @@ pub(crate) struct State {
     horizon: u32,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     stale: BTreeMap<u32, Stale>,
+    /// The tables that were captured earlier, if no snapshot would publish their rows when they return.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    former: BTreeSet<u32>,
     #[serde(default)]
     begun_bytes: usize,
     /// The part that all topic names share. Under another one, every table has a new and empty topic.
@@ -152,15 +156,20 @@ impl State {
         self.versions.get(&table.details.oid) != Some(&self.version(table, is_initial_only))
     }
 
-    /// Records a table that [`is_new`](Self::is_new).
-    pub(super) fn add_table(&mut self, table: &CapturedTable, is_initial_only: bool) {
+    /// Records a table that [`is_new`](Self::is_new). Returns whether it was captured before, where its topic may not show that.
+    pub(super) fn add_table(&mut self, table: &CapturedTable, is_initial_only: bool) -> bool {
         self.versions.insert(table.details.oid, self.version(table, is_initial_only));
-        self.fingerprints.remove(&table.details.oid);
         self.is_stored = false;
+        let had_no_topic = self.fingerprints.remove(&table.details.oid).is_some_and(|known| known.topic == 0);
+        self.former.remove(&table.details.oid) || had_no_topic
     }
 
-    /// Forgets the other tables, and returns those among them that had a job.
-    pub(super) fn retain_tables(&mut self, is_captured: impl Fn(u32) -> bool) -> Vec<u32> {
+    /// Forgets the other tables, apart from their OIDs if it `remembers`. Returns those among them that had a job.
+    pub(super) fn retain_tables(&mut self, is_captured: impl Fn(u32) -> bool, remembers: bool) -> Vec<u32> {
+        self.former.extend(self.versions.keys().filter(|oid| remembers && !is_captured(**oid)));
+        while self.former.len() > FORMER_MAX {
+            self.former.pop_first();
+        }
         self.is_stored &= self.versions.keys().all(|oid| is_captured(*oid));
         self.versions.retain(|oid, _| is_captured(*oid));
         self.fingerprints.retain(|oid, _| is_captured(*oid));

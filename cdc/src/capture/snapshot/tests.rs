@@ -421,3 +421,14 @@ fn a_stale_table_is_only_reported_where_a_snapshot_would_surprise() {
     assert_eq!(stage(&[("resync.mode", "report")], State::new()), held);
     assert_eq!(stage(&[("resync.mode", "always"), ("snapshot.mode", "no_data")], earlier()), Stage::Rows);
 }
+
+#[test]
+fn without_snapshots_a_table_that_returns_is_reported_although_its_topic_is_empty() {
+    let options = SnapshotOptions { mode: Mode::NoData, ..SnapshotOptions::default() };
+    let mut snapshotter = started(&options, State::new(), &[captured("items")], false);
+    assert!(snapshotter.state.stale().is_empty());
+    snapshotter.set_tables(&[], &BTreeSet::new());
+    let restarted =
+        started(&options, State::decode(&snapshotter.take_state().unwrap()).unwrap(), &[captured("items")], false);
+    assert_eq!(restarted.state.stale()[&OID], Stale(Cause::Gap, Stage::Held(Hold::Mode)));
+}

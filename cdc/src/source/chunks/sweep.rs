@@ -35,7 +35,7 @@ pub(crate) struct Order {
     pub(crate) layout: Arc<Layout>,
     /// The start of the snapshot.
     pub(crate) since: Lsn,
-    /// Whether another captured table has the same topic.
+    /// Whether another selected table has the same topic.
     pub(crate) is_shared: bool,
 }
 

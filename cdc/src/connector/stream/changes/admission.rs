@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::emitter::Emitter;
-use crate::capture::{LayoutError, default_key};
+use crate::capture::{ChangeError, LayoutError, default_key};
 use crate::catalog::{CapturedTable, CapturedTables, Selection, is_named};
 use crate::config::ConnectorConfig;
 use crate::connector::error::{ConnectorError, Ended};
@@ -175,7 +175,11 @@ pub(super) fn table_problem(ended: Ended) -> Result<String, Ended> {
     let Ended::Fatal(ConnectorError::Postgres(error)) = &ended else { return Err(ended) };
     let is_refused_schema =
         matches!(error.downcast_ref(), Some(RegistryError::Incompatible { .. } | RegistryError::NotRegistered { .. }));
-    if is_refused_schema || error.is::<LayoutError>() { Ok(error.to_string()) } else { Err(ended) }
+    if is_refused_schema || error.is::<LayoutError>() || error.is::<ChangeError>() {
+        Ok(error.to_string())
+    } else {
+        Err(ended)
+    }
 }
 
 /// The cause and the fix, if the table's topic gets records without a key.

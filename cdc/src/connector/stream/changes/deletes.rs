@@ -140,11 +140,9 @@ impl<'a> Deletes<'a> {
             self.retry_at = Instant::now() + Duration::from_millis(10);
             return Ok(());
         }
-        let (options, layout) = (&self.config.capture, Arc::clone(&current.layout));
-        let is_shared = snapshotter
-            .tables()
-            .iter()
-            .any(|(oid, table)| *oid != current.oid && options.topic(&table.name) == **layout.topic());
+        // The status also lists the tables that are left out.
+        let layout = Arc::clone(&current.layout);
+        let is_shared = self.config.status.tables().filter(|table| table.topic == **layout.topic()).count() > 1;
         current.sweep = Some(Sweep::start(Order {
             config: self.config.clone(),
             url: self.url.clone(),

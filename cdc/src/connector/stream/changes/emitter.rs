@@ -11,7 +11,7 @@ use super::now_micros;
 use super::relations::Target;
 use super::reselect::Reselector;
 use super::schemas::Schemas;
-use crate::capture::{Capture, Change, Layout, Rows, StaleKey, Table, Transaction, describe};
+use crate::capture::{Capture, Change, ChangeError, Layout, Rows, StaleKey, Table, Transaction, describe};
 use crate::catalog::CapturedTable;
 use crate::config::{ConnectorConfig, OnError};
 use crate::connector::error::{ConnectorError, Ended};
@@ -256,6 +256,12 @@ impl<'a> Emitter<'a> {
             *layout = relaxed;
         }
         if let Err(error) = self.capture.records(layout, change, output.transaction, now_micros(), &mut self.records) {
+            // The table's key has changed since, so it is resynchronized. The other tables need not stop for that.
+            if matches!(error, ChangeError::UnknownKey(_) | ChangeError::KeyNotInIdentity(_))
+                && self.config.on_error == OnError::Stop
+            {
+                return Err(Ended::Fatal(ConnectorError::other(error)));
+            }
             return Ok(Some(error.into()));
         }
         let commit_time_micros = output.open.map_or(0, OpenTransaction::commit_time_micros);
