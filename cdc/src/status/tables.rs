@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use parking_lot::Mutex;
 
 use super::Status;
+pub use crate::capture::snapshot::{StaleState, Staleness};
 use crate::postgres::TableName;
 
 /// The most tables that are listed. Further tables are captured all the same.
@@ -102,39 +103,6 @@ impl TableSnapshot {
     /// Whether it is running or waits for its turn.
     pub fn is_unfinished(&self) -> bool {
         self.is_running() || self.state == TableSnapshotState::Pending
-    }
-}
-
-/// Why a table's records may differ from its rows.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Staleness {
-    /// What happens next.
-    pub state: StaleState,
-    /// The cause, and the fix if an operator has to act.
-    pub reason: String,
-}
-
-/// What happens next to a stale table.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum StaleState {
-    /// The connector is resynchronizing it, or will when its turn comes.
-    Resynchronizing,
-    /// It stays stale until an operator acts.
-    Reported,
-    /// It is selected but cannot be captured, so its changes are not published. It is resynchronized once it can be.
-    LeftOut,
-}
-
-impl StaleState {
-    /// The name in metrics and in the console's API.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Resynchronizing => "resynchronizing",
-            Self::Reported => "reported",
-            Self::LeftOut => "left_out",
-        }
     }
 }
 

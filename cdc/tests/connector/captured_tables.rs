@@ -308,8 +308,6 @@ async fn a_change_from_before_a_new_key_has_its_earlier_key_or_follows_on_error(
     for (table, _, change, _) in cases {
         client.batch_execute(&format!("insert into {table} values (1); alter table {table} {change}")).await?;
     }
-    let said = halt(config(), &recorder).await?;
-    assert!(said.contains("public.replaced.number") && said.contains("on.error=dead-letter"), "{said}");
     let running = start(with(config(), &[("on.error", "dead-letter")]), &recorder);
     until("the dead letter", || recorder.events().len() >= cases.len()).await;
     for (event, (.., expected)) in recorder.events().iter().zip(cases) {

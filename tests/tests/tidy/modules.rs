@@ -97,6 +97,7 @@ const ORDERS: &[Order] = &[
             "holder",
             "row_time",
             "outbox_only",
+            "stored_state",
         ],
     },
     Order {

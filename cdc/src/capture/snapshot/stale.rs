@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 
 use crate::postgres::TableName;
-use crate::status::{StaleState, Staleness};
 
 /// The cause and the fix for a table that cannot be snapshotted.
 pub(crate) const NO_KEY: &str = "it has no primary key or unique index on published NOT NULL columns, other than masked or excluded ones outside the record key. Add one";
@@ -61,6 +60,39 @@ pub(crate) enum Hold {
     Encoding,
     Unreadable,
     Retention,
+}
+
+/// Why a table's records may differ from its rows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Staleness {
+    /// What happens next.
+    pub state: StaleState,
+    /// The cause, and the fix if an operator has to act.
+    pub reason: String,
+}
+
+/// What happens next to a stale table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StaleState {
+    /// The connector is resynchronizing it, or will when its turn comes.
+    Resynchronizing,
+    /// It stays stale until an operator acts.
+    Reported,
+    /// It is selected but cannot be captured, so its changes are not published. It is resynchronized once it can be.
+    LeftOut,
+}
+
+impl StaleState {
+    /// The name in metrics and in the console's API.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Resynchronizing => "resynchronizing",
+            Self::Reported => "reported",
+            Self::LeftOut => "left_out",
+        }
+    }
 }
 
 impl Cause {

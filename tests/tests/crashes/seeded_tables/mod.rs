@@ -2,7 +2,8 @@
 //!
 //! In the end, each key's events must be its committed changes, each snapshot record must be current at its place, and
 //! replaying the topics must give the tables ([`history`]). The connector runs concurrently, so a seed repeats the steps but
-//! not their timing. `KILLS` is the total number of kills, at most ten on each database, and `SEED` the first seed.
+//! not their timing. All snapshots are requested, because a first snapshot withholds changes and a resynchronization adds
+//! deletes; `end_to_end/migrations` covers those. `KILLS` is the total number of kills, at most ten on each database, and `SEED` the first seed.
 
 mod history;
 mod planted_faults;
@@ -119,9 +120,17 @@ impl Run {
             .iter_mut()
             .filter(|(table, _)| added.contains(table))
             .for_each(|(_, history)| history.captured_after = position);
+        for table in added {
+            self.request_snapshot(table, None).await?;
+        }
         for step in 0..self.random.random_range(1..=5) {
             match self.random.random_range(0..3) {
-                0 => self.request_snapshot().await?,
+                0 => {
+                    let table = workload::table(&mut self.random);
+                    let from =
+                        (table != "parted" && self.random.random_bool(0.3)).then(|| self.random.random_range(0..200));
+                    self.request_snapshot(table, from).await?;
+                }
                 _ => workload::alter(&client, &mut self.random, round * 10 + step).await?,
             }
             tokio::time::sleep(Duration::from_millis(self.random.random_range(0..150))).await;
@@ -153,7 +162,7 @@ impl Run {
         .await?;
         let command = self
             .command(&format!("cdc --auto-init --bootstrap {}", self.topics.bootstrap()))
-            .set(["ui.listen=none", "schemas.enable=false", "skipped.operations=none"])
+            .set(["ui.listen=none", "schemas.enable=false", "skipped.operations=none", "snapshot.mode=no_data"])
             .set([format!("incremental.snapshot.chunk.size={}", [7, 20, 60].choose(&mut self.random).unwrap())]);
         self.connector = Some(command.set(self.splits_transactions.then_some("transaction.timeout.ms=1000")).spawn()?);
         self.wait_until_streaming().await
@@ -178,9 +187,7 @@ impl Run {
         Ok(())
     }
 
-    async fn request_snapshot(&mut self) -> Result<()> {
-        let table = workload::table(&mut self.random);
-        let range = (table != "parted" && self.random.random_bool(0.3)).then(|| self.random.random_range(0..200));
+    async fn request_snapshot(&mut self, table: &str, range: Option<u32>) -> Result<()> {
         let mut command = self.command(&format!("cdc snapshot public.{table}"));
         let Some(history) = self.listed.get_mut(table) else { return Ok(()) };
         self.log.push(format!("--- a snapshot of {table} is requested, from {range:?}"));

@@ -87,6 +87,7 @@ impl<'a> ChangeHandler<'a> {
             (reader.session().url().unwrap_or(&config.postgres).clone(), reader.session().captured_tables());
         let is_first_start =
             config.delivery == Delivery::ExactlyOnce && writer.sent().table_state().is_none_or(str::is_empty);
+        let horizon = reader.session().catalog_horizon();
         let mut emitter = Emitter::start(config, &url, writer).await?;
         let admission = Admission::start(config, selection, is_first_start, &mut emitter, writer).await?;
         let state = writer.sent().table_state().filter(|state| !state.is_empty());
@@ -113,6 +114,7 @@ impl<'a> ChangeHandler<'a> {
             is_next_unread: false,
         };
         handler.check_tables(None, writer).await?;
+        horizon.into_iter().for_each(|horizon| handler.snapshots.set_horizon(horizon));
         Ok(handler)
     }
 
