@@ -324,6 +324,8 @@ impl Auditor<'_> {
                 summary.commit = commit.map_or(0, Lsn::as_u64);
                 if commit.is_some_and(|commit| recent.contains(&commit)) {
                     summary.kind = Kind::Recent;
+                } else if is_routed && origin == Origin::Similar && summary.kind == Kind::Row {
+                    summary.kind = Kind::Shared;
                 }
                 entries.push(summary.at(key, record.partition, record.offset))?;
             }
@@ -349,7 +351,7 @@ impl Subject {
             (None, None | Some((Kind::Deleted, _))) => {}
             (Some(_), None) if self.is_truncated => report.unverifiable += 1,
             (Some(row), None | Some((Kind::Deleted, _))) => report.missing.add(row),
-            (_, Some((Kind::Unknown, _))) => report.unverifiable += 1,
+            (_, Some((Kind::Unknown, _))) | (None, Some((Kind::Shared, _))) => report.unverifiable += 1,
             (None, Some((_, record))) => report.extra.add(record),
             (Some(row), Some(_)) if row.kind == Kind::Unknown => report.unverifiable += 1,
             (Some(row), Some((_, record))) if record.has_fields_of(row) => report.equal += 1,

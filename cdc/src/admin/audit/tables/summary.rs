@@ -22,6 +22,8 @@ pub(super) enum Kind {
     Unknown,
     /// It was committed during the audit.
     Recent,
+    /// It shows a row, which may be that of another table with the same topic.
+    Shared,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -100,7 +102,7 @@ impl Entry for Summary {
     fn decode(bytes: &mut &[u8]) -> Summary {
         Summary {
             table: bytes.get_u16(),
-            kind: [Kind::Row, Kind::Deleted, Kind::Unknown, Kind::Recent][usize::from(bytes.get_u8())],
+            kind: [Kind::Row, Kind::Deleted, Kind::Unknown, Kind::Recent, Kind::Shared][usize::from(bytes.get_u8())],
             commit: bytes.get_u64(),
             groups: std::array::from_fn(|_| bytes.get_u32()),
             unavailable: bytes.get_u16(),

@@ -57,6 +57,8 @@ pub(super) struct ChangeHandler<'a> {
     heartbeat: Heartbeat,
     admission: Admission<'a>,
     tick: Interval,
+    /// The list of tables reflects every transaction before this one.
+    horizon: Option<u32>,
     /// The relation of the last message, if that was a description.
     described: Option<u32>,
     /// The open transaction, unless an earlier session has published all of it.
@@ -108,6 +110,7 @@ impl<'a> ChangeHandler<'a> {
             topics: Topics::new(config, writer.client(), may_have_gaps),
             deletes: Deletes::new(config, &url, writer.client().is_some()),
             tick,
+            horizon,
             described: None,
             transaction: None,
             previous_commit: (writer.sent().commit_lsn > Lsn::ZERO).then_some(slot),
@@ -143,10 +146,10 @@ impl<'a> ChangeHandler<'a> {
             Wakeup::Heartbeat => writer.send_metadata(self.emitter.capture().heartbeat(now_micros())).await?,
             Wakeup::TablesChanged => self.check_tables(None, writer).await?,
             Wakeup::Tick => {
-                horizon
-                    .into_iter()
-                    .filter(|_| !self.admission.is_outdated())
-                    .for_each(|horizon| self.snapshots.set_horizon(horizon));
+                if let Some(horizon) = horizon.filter(|_| !self.admission.is_outdated()) {
+                    self.horizon = Some(horizon);
+                    self.snapshots.set_horizon(horizon);
+                }
                 self.topics.check(&mut self.snapshots, writer).await?;
             }
         }
@@ -286,8 +289,10 @@ impl<'a> ChangeHandler<'a> {
             Some(Resolved::Captured(target)) => {
                 let (oid, columns) = (target.details.oid, &target.described.relation.columns);
                 let is_skipped_truncate = change == Change::Truncate && self.emitter.skips_truncate(target);
+                let is_reflected =
+                    self.horizon.is_some_and(|horizon| transaction_id.wrapping_sub(horizon).cast_signed() < 0);
                 let is_sent = self.snapshots.update(|snapshotter| {
-                    let cause = vanished::find(self.config, snapshotter, target, described, (transaction_id, &change));
+                    let cause = vanished::find(self.config, snapshotter, target, described, (is_reflected, &change));
                     cause
                         .or(is_skipped_truncate.then_some(Cause::Truncated))
                         .into_iter()

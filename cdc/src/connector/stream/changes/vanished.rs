@@ -7,13 +7,14 @@ use crate::catalog::{CapturedTable, TypeKind};
 use crate::config::ConnectorConfig;
 use crate::postgres::pgoutput::{Cell, Change, Column};
 
-/// `described` is the table or partition that the change was made in, if the stream has just described it.
+/// `described` is the table or partition that the change was made in, if the stream has just described it. Unless the table's
+/// description reflects the change's transaction, it may lack a label that is merely new.
 pub(super) fn find(
     config: &ConnectorConfig,
     snapshotter: &Snapshotter,
     target: &Target,
     described: Option<u32>,
-    (xid, change): (u32, &Change),
+    (is_reflected, change): (bool, &Change),
 ) -> Option<Cause> {
     let (table, columns) = (snapshotter.tables().get(&target.details.oid)?, &target.described.relation.columns);
     let is_published = |column: &Column| config.capture.includes(&table.name, &column.name);
@@ -30,8 +31,6 @@ pub(super) fn find(
             return Some(Cause::Columns);
         }
     }
-    // A later transaction may use a label that the description does not have yet.
-    let is_reflected = xid.wrapping_sub(snapshotter.state().horizon()).cast_signed() < 0;
     let (Change::Insert { new } | Change::Update { new, .. }) = change else { return None };
     let is_gone = |(column, cell): (&Column, &Cell)| lacks_label(table, column, cell) && is_published(column);
     (is_reflected && !table.storage.labels.is_empty() && columns.iter().zip(new).any(is_gone)).then_some(Cause::Columns)
