@@ -246,5 +246,5 @@ fn mapped_subject(bytes: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn scram_users(bytes: &[u8]) -> Option<Vec<u8>> {
-    bootstrap::Users::default().add(str::from_utf8(bytes).ok()?.lines(), "line").ok().and(None)
+    bootstrap::Users::default().add(str::from_utf8(bytes).ok()?.lines(), "users", "line").ok().and(None)
 }

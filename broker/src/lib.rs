@@ -56,4 +56,6 @@ pub use storage::log::LogError;
 pub mod internal {
     pub use crate::config::authentication::security_settings;
     pub use crate::config::broker_settings;
+    pub use crate::security::authentication::jaas::{LoginModule, parse as parse_jaas};
+    pub use crate::security::authentication::warnings::security_warnings;
 }

@@ -48,11 +48,13 @@ pub(crate) enum RequestKind {
     Heal = 4,
     /// An elected member's request for the ends of the logs, or for the batches that it lacks.
     Recover = 5,
+    /// A follower's request to create the SCRAM users of its configuration.
+    Users = 6,
 }
 
 impl RequestKind {
     pub(super) fn of(code: u8) -> Option<Self> {
-        [Self::Status, Self::Command, Self::Forward, Self::Heal, Self::Recover]
+        [Self::Status, Self::Command, Self::Forward, Self::Heal, Self::Recover, Self::Users]
             .into_iter()
             .find(|kind| *kind as u8 == code)
     }

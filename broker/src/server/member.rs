@@ -18,6 +18,7 @@ pub(crate) mod status;
 mod term;
 mod terms;
 mod tickets;
+mod users;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -110,6 +111,7 @@ impl Member {
     pub(super) async fn reload(&self, config: &mut BrokerConfig) -> Vec<&'static str> {
         config.fit_to_replica_set();
         self.shared.reload_certificate().await;
+        self.shared.reloaded.notify_one();
         let _opening = self.shared.opening.lock().await;
         let mut settings = self.shared.settings.lock();
         config.fit_to_volume(settings.config().topic_defaults().volume);

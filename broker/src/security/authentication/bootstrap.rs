@@ -2,57 +2,102 @@
 //!
 //! The catalogue keeps a salted hash of the password that was last applied for each user, and an entry is applied only
 //! if its password differs from it. So a restart does not undo a change or a deletion through the API, and a new
-//! password in the configuration still takes effect.
+//! password in the configuration still takes effect. A follower offers the leader only the users that were never applied,
+//! because its file may be older than the leader's.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
+use pillion_wire::Message;
+
 use super::SecurityConfigError;
-use super::credentials::{CredentialRecord, Credentials, SALT_BYTES};
+use super::credentials::{CredentialRecord, Credentials, Edit, SALT_BYTES};
 use super::error::read_file;
+use super::plain::{PLACEHOLDER, is_placeholder};
 use super::scram::{ITERATIONS_MIN, ScramMechanism};
 use crate::config::BrokerConfig;
 use crate::metadata::catalogue::{Catalogue, CatalogueError};
 
 const APPLIED_PREFIX: &str = "scram-bootstrap/";
 const FILE_BYTES_MAX: usize = 256 << 10;
+/// The most users in one [`Offer`].
+const OFFERED_MAX: usize = 64;
 
-/// Passwords by user name.
+/// The configured users.
 #[derive(Clone, Default)]
-pub(crate) struct Users(BTreeMap<String, String>);
+pub(crate) struct Users {
+    passwords: BTreeMap<String, String>,
+    /// Descriptions of the entries that are probably not meant as they are read.
+    pub(super) warnings: Vec<String>,
+}
+
+/// A follower's request to the leader to create users. It holds no password.
+#[derive(Clone, Message)]
+#[message(versions = "0", flexible = "0+")]
+pub(crate) struct Offer {
+    users: Vec<HashedUser>,
+}
+
+#[derive(Clone, Message)]
+#[message(versions = "0", flexible = "0+")]
+struct HashedUser {
+    name: String,
+    sha256: CredentialRecord,
+    sha512: CredentialRecord,
+}
 
 impl Users {
     /// Reads both settings. Blocks.
     pub(crate) fn load(config: &BrokerConfig) -> Result<Self, SecurityConfigError> {
         let (settings, mut users) = (config.authentication.global(), Self::default());
         if let Some((key, list)) = settings.entry("sasl.scram.users") {
-            users.add(list.split(','), "entry").map_err(|problem| SecurityConfigError::new(key, problem))?;
+            users.add(list.split(','), key, "entry")?;
         }
         if let Some((key, path)) = settings.entry("sasl.scram.users.file") {
-            let added = read_file(Path::new(path), FILE_BYTES_MAX).and_then(|content| {
-                let text = String::from_utf8(content).map_err(|_| format!("{path} is not UTF-8 text"))?;
-                users.add(text.trim_start_matches('\u{feff}').lines(), "line")
+            let text = read_file(Path::new(path), FILE_BYTES_MAX).and_then(|content| {
+                let text = String::from_utf8(content).ok().filter(|text| !text.contains('\0'));
+                text.ok_or_else(|| format!("{path} is not UTF-8 text; save it as UTF-8"))
             });
-            added.map_err(|problem| SecurityConfigError::new(key, problem))?;
+            let text = text.map_err(|problem| SecurityConfigError::new(key, problem))?.replace("\r\n", "\n");
+            // Files that were concatenated have a byte order mark at the start of a later line.
+            users.add(text.split(['\n', '\r']).map(|line| line.trim_start_matches('\u{feff}')), key, "line")?;
         }
         Ok(users)
     }
 
-    /// An error names the entry by its number, because its text may be a password.
-    pub(crate) fn add<'a>(&mut self, entries: impl Iterator<Item = &'a str>, unit: &str) -> Result<(), String> {
+    /// A message names the entry by its number, because its text may be a password.
+    pub(crate) fn add<'a>(
+        &mut self,
+        entries: impl Iterator<Item = &'a str>,
+        key: &str,
+        unit: &str,
+    ) -> Result<(), SecurityConfigError> {
+        let mut doubts: BTreeMap<&str, Vec<String>> = BTreeMap::new();
         for (number, entry) in (1..).zip(entries.map(str::trim)) {
-            if entry.is_empty() || entry.starts_with('#') {
+            let invalid = |problem: &str| Err(SecurityConfigError::new(key, format!("{unit} {number} {problem}")));
+            if entry.is_empty() || ["#", "//", ";"].iter().any(|comment| entry.starts_with(comment)) {
                 continue;
             }
             let pair = entry.split_once('=').map(|(user, password)| (user.trim(), password.trim()));
             let Some((user, password)) = pair.filter(|(user, password)| !user.is_empty() && !password.is_empty())
             else {
-                return Err(format!("{unit} {number} is not of the form NAME=PASSWORD"));
+                return invalid("is not of the form NAME=PASSWORD");
             };
-            if self.0.insert(user.to_owned(), password.to_owned()).is_some() {
-                return Err(format!("{unit} {number} repeats a user; list each user once"));
+            if matches!(password, "\"\"" | "''") || password.starts_with("# ") {
+                return invalid("has only quotes or a comment as its password; set a password, or remove the entry");
+            }
+            if is_placeholder(password.trim_matches(['"', '\''])) {
+                return invalid(PLACEHOLDER);
+            }
+            if self.passwords.insert(user.to_owned(), password.to_owned()).is_some() {
+                return invalid("repeats a user; list each user once");
+            }
+            if let Some(doubt) = doubt(user, password) {
+                doubts.entry(doubt).or_default().push(number.to_string());
             }
         }
+        let warning = |(doubt, numbers): (_, Vec<_>)| format!("{key}, {unit} {}: {doubt}", numbers.join(", "));
+        self.warnings.extend(doubts.into_iter().map(warning));
         Ok(())
     }
 
@@ -67,27 +112,72 @@ impl Users {
     }
 
     fn try_apply(&self, credentials: &Credentials, catalogue: &Catalogue) -> Result<(), CatalogueError> {
-        let mut edit = credentials.edit();
-        let applied: HashMap<String, CredentialRecord> = catalogue.entries(APPLIED_PREFIX)?.into_iter().collect();
-        let (mut changes, mut markers) = (Vec::new(), Vec::new());
-        for (user, password) in &self.0 {
-            if applied.get(user).is_some_and(|marker| ScramMechanism::Sha256.verify(marker, password)) {
-                continue;
-            }
-            for mechanism in ScramMechanism::ALL {
-                let record = mechanism.derive(password, &rand::random::<[u8; SALT_BYTES]>(), ITERATIONS_MIN);
-                if mechanism == ScramMechanism::Sha256 {
-                    markers.push((user.clone(), Some(record.clone())));
-                }
-                changes.push((mechanism, user.clone(), Some(record)));
-            }
-        }
-        if markers.is_empty() {
-            return Ok(());
-        }
-        // After a crash between the two writes, the next start applies the entries again.
-        edit.commit(catalogue, changes)?;
-        tracing::info!(users = markers.len(), "set the passwords of SCRAM users from the configuration");
-        catalogue.put_entries(APPLIED_PREFIX, markers)
+        let (edit, applied) = (credentials.edit(), applied(catalogue)?);
+        let changed = self.passwords.iter().filter(|(user, password)| {
+            !applied.get(*user).is_some_and(|marker| ScramMechanism::Sha256.verify(marker, password))
+        });
+        store(edit, catalogue, changed.map(hashed).collect())
     }
+
+    /// Some of the users that were never applied; `None` if there are none. Blocks.
+    pub(crate) fn offer(&self, catalogue: &Catalogue) -> Option<Offer> {
+        let applied = applied(catalogue).ok()?;
+        let new = self.passwords.iter().filter(|(user, _)| !applied.contains_key(*user));
+        let users: Vec<_> = new.take(OFFERED_MAX).map(hashed).collect();
+        (!users.is_empty()).then_some(Offer { users })
+    }
+}
+
+impl Offer {
+    /// Creates the users that were never applied. Blocks.
+    pub(crate) fn accept(mut self, credentials: &Credentials, catalogue: &Catalogue) -> Result<(), CatalogueError> {
+        let (edit, applied) = (credentials.edit(), applied(catalogue)?);
+        self.users.truncate(OFFERED_MAX);
+        self.users.retain(|user| !applied.contains_key(&user.name));
+        store(edit, catalogue, self.users)
+    }
+}
+
+/// The reason why an entry is probably misread. It still applies as it is written, because it may be in use.
+fn doubt(user: &str, password: &str) -> Option<&'static str> {
+    let is_quoted = |text: &str| text.starts_with(['"', '\'', '“', '‘', '„']);
+    let mut later_words = password.split_whitespace().skip(1);
+    let is_invisible = |it: char| it.is_control() || matches!(it, '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}');
+    if is_quoted(user) || is_quoted(password) {
+        Some("the quotes are part of the name or the password; remove them unless that is intended")
+    } else if later_words.any(|word| word.starts_with(['#', ';']) || word.starts_with("//")) {
+        Some("the comment is part of the password; put it on a line of its own")
+    } else if user.contains(char::is_whitespace) {
+        Some("all words before = are the user's name; write NAME=PASSWORD")
+    } else if user.contains(is_invisible) || password.contains(is_invisible) {
+        Some("an invisible character is part of the name or the password; type the entry again")
+    } else {
+        None
+    }
+}
+
+/// The hash of the password that was last applied, by user name.
+fn applied(catalogue: &Catalogue) -> Result<HashMap<String, CredentialRecord>, CatalogueError> {
+    Ok(catalogue.entries(APPLIED_PREFIX)?.into_iter().collect())
+}
+
+fn hashed((name, password): (&String, &String)) -> HashedUser {
+    let derive = |hash: ScramMechanism| hash.derive(password, &rand::random::<[u8; SALT_BYTES]>(), ITERATIONS_MIN);
+    HashedUser { name: name.clone(), sha256: derive(ScramMechanism::Sha256), sha512: derive(ScramMechanism::Sha512) }
+}
+
+fn store(mut edit: Edit<'_>, catalogue: &Catalogue, users: Vec<HashedUser>) -> Result<(), CatalogueError> {
+    if users.is_empty() {
+        return Ok(());
+    }
+    let (mut changes, mut markers) = (Vec::new(), Vec::new());
+    for HashedUser { name, sha256, sha512 } in users {
+        markers.push((name.clone(), Some(sha256.clone())));
+        changes.push((ScramMechanism::Sha256, name.clone(), Some(sha256)));
+        changes.push((ScramMechanism::Sha512, name, Some(sha512)));
+    }
+    // After a crash between the two writes, the next start applies the entries again.
+    edit.commit(catalogue, changes)?;
+    tracing::info!(users = markers.len(), "set the passwords of SCRAM users from the configuration");
+    catalogue.put_entries(APPLIED_PREFIX, markers)
 }

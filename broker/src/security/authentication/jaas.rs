@@ -4,9 +4,11 @@ use std::iter::Peekable;
 use std::str::Chars;
 
 /// A login module with its options.
-pub(crate) struct LoginModule {
-    pub(crate) class: String,
-    pub(crate) options: Vec<(String, String)>,
+pub struct LoginModule {
+    /// The name of the Java class.
+    pub class: String,
+    /// The names and values, in order.
+    pub options: Vec<(String, String)>,
 }
 
 impl LoginModule {
@@ -23,7 +25,10 @@ enum Token {
 }
 
 /// Parses the login modules. An error never quotes the text, which holds passwords.
-pub(crate) fn parse(text: &str) -> Result<Vec<LoginModule>, &'static str> {
+///
+/// # Errors
+/// The reason why the text is malformed.
+pub fn parse(text: &str) -> Result<Vec<LoginModule>, &'static str> {
     let tokens = tokens(text)?;
     let Some((Token::Semicolon, tokens)) = tokens.split_last() else {
         return Err("a login module must end with a semicolon");
@@ -47,27 +52,46 @@ fn module(tokens: &[Token]) -> Result<LoginModule, &'static str> {
 
 fn tokens(text: &str) -> Result<Vec<Token>, &'static str> {
     let (mut tokens, mut characters) = (Vec::new(), text.chars().peekable());
+    // Java refuses a `#` comment. Here it disables the options on the rest of its line.
+    let mut is_disabled = false;
     while let Some(character) = characters.next() {
+        let length = tokens.len();
         match character {
+            '#' if tokens.last() != Some(&Token::Equals) => is_disabled = true,
+            '\n' | '\r' => is_disabled = false,
             '=' => tokens.push(Token::Equals),
             ';' => tokens.push(Token::Semicolon),
             '"' | '\'' => tokens.push(Token::Text(quoted(&mut characters, character)?)),
-            '/' if characters.next_if_eq(&'/').is_some() => drop(characters.find(|next| *next == '\n')),
             '/' if characters.next_if_eq(&'*').is_some() => {
                 while characters.next().ok_or("a comment is not closed")? != '*'
                     || characters.next_if_eq(&'/').is_none()
                 {}
             }
+            // In Java a single slash starts a comment too. An unquoted path, which Java refuses, stays a value.
+            '/' if characters.peek() == Some(&'/') || tokens.last() != Some(&Token::Equals) => {
+                while characters.next_if(|next| !matches!(next, '\n' | '\r')).is_some() {}
+            }
             _ if character.is_whitespace() => {}
             _ => {
                 let mut word = String::from(character);
                 let is_word = |next: &char| !next.is_whitespace() && !"=;\"'".contains(*next);
-                word.extend(std::iter::from_fn(|| characters.next_if(is_word)));
+                while !starts_comment(characters.clone())
+                    && let Some(next) = characters.next_if(is_word)
+                {
+                    word.push(next);
+                }
                 tokens.push(Token::Text(word));
             }
         }
+        if is_disabled && character != ';' {
+            tokens.truncate(length);
+        }
     }
     Ok(tokens)
+}
+
+fn starts_comment(mut characters: impl Iterator<Item = char>) -> bool {
+    characters.next() == Some('/') && matches!(characters.next(), Some('/' | '*'))
 }
 
 /// Reads up to the closing quote, with the escapes of Java's `StreamTokenizer`.

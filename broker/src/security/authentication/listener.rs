@@ -13,7 +13,7 @@ use super::exchange::{Mechanism, Verifier};
 use super::jaas::{self, LoginModule};
 use super::key_set::KeySet;
 use super::oauth::TokenValidator;
-use super::plain::PlainUsers;
+use super::plain::{PLACEHOLDER, PlainUsers, is_placeholder};
 use super::principal_mapping::PrincipalMapping;
 use super::scram::ScramMechanism;
 use super::{InternalToken, SecurityConfigError};
@@ -220,6 +220,11 @@ fn mechanism(listener: &ScopedSettings<'_>, key: &str, name: &str) -> Result<Mec
                 "PLAIN is enabled without users; set this key to \
                  `{PACKAGE}plain.PlainLoginModule required user_NAME=\"PASSWORD\";`"
             );
+            return Err(SecurityConfigError::new(settings.own_key("sasl.jaas.config"), problem));
+        }
+        let mut users = modules.iter().flat_map(|module| &module.options).filter(|(key, _)| key.starts_with("user_"));
+        if let Some((user, _)) = users.find(|(_, password)| is_placeholder(password)) {
+            let problem = format!("{user} {PLACEHOLDER}");
             return Err(SecurityConfigError::new(settings.own_key("sasl.jaas.config"), problem));
         }
         ("PLAIN", Verifier::Plain(PlainUsers::of(modules.iter())))

@@ -24,6 +24,19 @@ pub(crate) fn parse(message: &[u8]) -> Result<(&str, &str), &'static str> {
     Ok((user, password))
 }
 
+/// The problem with a password for which [`is_placeholder`] holds.
+pub(super) const PLACEHOLDER: &str = "has an unresolved placeholder as its password, so anyone who has seen the \
+    template could log in; write the password itself, or define the variable, the config provider or, for a JAAS \
+    file, -DNAME=VALUE in KAFKA_OPTS";
+
+/// Whether a password is what a shell, Kubernetes, a template or one of Kafka's config providers should have replaced.
+pub(super) fn is_placeholder(password: &str) -> bool {
+    let mut forms = [("${", "}"), ("$(", ")"), ("{{", "}}")].into_iter();
+    let mut inner = password.split("${").skip(1).filter_map(|rest| Some(rest.split_once('}')?.0));
+    forms.any(|(start, end)| password.starts_with(start) && password.ends_with(end))
+        || inner.any(|name| name.contains(':'))
+}
+
 /// A secret that is compared by its digest, so that the time reveals neither its content nor its length.
 #[derive(Default)]
 pub(super) struct Secret([u8; 32]);

@@ -226,6 +226,8 @@ pub(super) struct Shared {
     pub(super) settings: Mutex<SettingsInForce>,
     /// Held from when a term reads the settings until observers see it, so that a reload reaches every term.
     pub(super) opening: tokio::sync::Mutex<()>,
+    /// Notified at each reload.
+    pub(super) reloaded: tokio::sync::Notify,
     peer_address: SocketAddr,
     pub(super) tls: Option<PeerTls>,
     pub(super) arbiter: MemberArbiter,
@@ -251,10 +253,11 @@ impl Shared {
     ) -> Self {
         let view = watch::Sender::new(Arc::new(View { node_id: config.node_id, ..View::default() }));
         let settings = Mutex::new(SettingsInForce::new(config, [], []));
-        let (opening, credentials, leadership, halt, local, links, observed) = Default::default();
+        let (opening, reloaded, credentials, leadership, halt, local, links, observed) = Default::default();
         Self {
             settings,
             opening,
+            reloaded,
             peer_address,
             tls,
             arbiter,

@@ -50,6 +50,7 @@ impl PeerService for Shared {
                 RequestKind::Forward => Some(self.run_forwarded(caller?, request).await.unwrap_or_default()),
                 RequestKind::Heal => self.serve_intact_batches(caller?, request).await,
                 RequestKind::Recover => self.serve_recovery(caller?, request).await,
+                RequestKind::Users => self.accept_users(caller?, request).await,
             }
         })
     }

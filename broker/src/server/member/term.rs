@@ -114,6 +114,9 @@ impl Term {
         *shared.links.lock() = Links { tasks: Some(serving.tasks.clone()), fetch_service, leader: None };
         serving.accept_clients(listeners);
         super::healing::start(shared, &serving);
+        if leading.is_none() {
+            super::users::start(shared, &serving);
+        }
         let fence = Fence { shared: Arc::clone(shared), state, hub, cluster };
         Self { fence, serving, leading, following: None, faults: Arc::default() }
     }
