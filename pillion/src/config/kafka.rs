@@ -5,8 +5,11 @@
 //! storage) are refused with the reason, unless they have Kafka's default. An unknown key is refused as in a TOML file.
 //! Invariant: no message repeats a value, which may be a password.
 
+mod bitnami;
 pub(super) mod environment;
+mod escapes;
 mod jaas;
+mod jvm;
 mod known;
 mod listeners;
 mod secrets;
@@ -22,7 +25,7 @@ use super::{debezium, redaction};
 use known::Handling;
 
 pub(super) use known::{asks_for_nothing, broker_keys, explanation};
-pub(super) use listeners::ListenerRoles;
+use listeners::ListenerRoles;
 
 /// The largest values that pillion takes, of keys that Kafka lets go higher. They are limits, so a lower one is safe.
 const CEILINGS: [(&str, i64); 5] = [
@@ -59,6 +62,14 @@ pub(super) struct Translation {
     pub(super) warnings: Vec<String>,
 }
 
+/// The parts of Kafka's settings that apply to later layers too, because Kafka's images join them into one file.
+#[derive(Debug, Default)]
+pub(super) struct Context {
+    pub(super) roles: ListenerRoles,
+    /// `config.providers`, and the keys that start with it.
+    providers: Pairs,
+}
+
 /// Whether a text has a key that only a `server.properties` has.
 pub(super) fn is_server_properties(text: &str) -> bool {
     let is_kafkas = |key: &str| {
@@ -71,7 +82,7 @@ pub(super) fn is_server_properties(text: &str) -> bool {
 }
 
 /// Translates the text of a `server.properties`.
-pub(super) fn read(text: &str, roles: &mut ListenerRoles) -> Translation {
+pub(super) fn read(text: &str, context: &mut Context) -> Translation {
     let pairs = match properties::parse(text) {
         Ok(pairs) => pairs,
         Err(problem) => return Translation { problems: vec![problem], ..Translation::default() },
@@ -82,14 +93,14 @@ pub(super) fn read(text: &str, roles: &mut ListenerRoles) -> Translation {
     };
     let given: Properties = pairs.into_iter().map(property).collect();
     let cluster = other_nodes(&given);
-    let mut translation = translate(given, roles);
+    let mut translation = translate(given, context);
     translation.warnings.extend(cluster.into_iter().chain(properties::dropped_backslash(text)));
     translation
 }
 
-fn translate(mut given: Properties, roles: &mut ListenerRoles) -> Translation {
+fn translate(mut given: Properties, Context { roles, providers }: &mut Context) -> Translation {
     let mut translation = Translation::default();
-    translation.resolve_placeholders(&mut given);
+    translation.resolve_placeholders(&mut given, providers);
     rename_old_keys(&mut given);
     listeners::replace_host_and_port(&mut given);
     roles.take_from(&mut given);
@@ -124,13 +135,14 @@ fn translate(mut given: Properties, roles: &mut ListenerRoles) -> Translation {
 
 impl Translation {
     /// Resolves `${provider:…}` (KIP-421), which Kafka does only if `config.providers` is set.
-    fn resolve_placeholders(&mut self, given: &mut Properties) {
-        if given.get("config.providers").is_none_or(|providers| providers.value.is_empty()) {
+    fn resolve_placeholders(&mut self, given: &mut Properties, providers: &mut Pairs) {
+        let own = given.iter().filter(|(key, _)| key.starts_with("config.providers"));
+        providers.extend(own.map(|(key, property)| (key.clone(), property.value.clone())));
+        if providers.get("config.providers").is_none_or(String::is_empty) {
             return;
         }
-        let pairs: Pairs = given.iter().map(|(key, property)| (key.clone(), property.value.clone())).collect();
         given.retain(|key, property| {
-            let resolved = debezium::resolve(key, &property.value, &pairs);
+            let resolved = debezium::resolve(key, &property.value, providers);
             let resolved = resolved.map_err(|reason| self.problems.push(format!("{}: {reason}", property.name)));
             resolved.map(|value| value.trim().clone_into(&mut property.value)).is_ok()
         });

@@ -11,7 +11,7 @@ use toml::Value;
 
 use super::debezium::{self, Entry};
 use super::file::{self, Format};
-use super::kafka::{self, ListenerRoles};
+use super::kafka;
 use super::keys::{self, Part};
 use super::named::{self, Named};
 use super::problem::PROBLEMS_MAX;
@@ -76,19 +76,19 @@ pub(super) struct Said {
     pub(super) has_secured_controller: bool,
 }
 
-/// The layers put together so far. Add the file first, then the environment, then flags.
+/// The layers put together so far. Add the files first, then the environment, then flags.
 #[derive(Debug, Default)]
 pub(crate) struct Layers {
     said: Said,
     problems: Vec<String>,
     warnings: Vec<String>,
-    /// The text of the file, to find the line of a key.
+    /// The text of the latest file, to find the line of a key.
     file_text: String,
-    /// The roles that Kafka's settings give to listeners.
-    listener_roles: ListenerRoles,
+    kafka: kafka::Context,
     initial_topics: Vec<NewTopic>,
-    /// Whether the file is a `server.properties`.
-    has_kafka_file: bool,
+    /// The files that are a `server.properties`.
+    kafka_files: Vec<PathBuf>,
+    has_debezium_file: bool,
     /// The selected connector's own values of the keys that the broker has too.
     selected: Settings,
     /// The problems with values that cannot be used, by key. A later layer that sets the key removes its problem.
@@ -98,7 +98,7 @@ pub(crate) struct Layers {
 impl Layers {
     /// Adds a file: TOML, Kafka's properties, or a Debezium connector's JSON or properties. In TOML, dotted keys and
     /// tables come to the same: `num.partitions = 3`, or `partitions = 3` under `[num]`; an array stands for its elements
-    /// with commas between.
+    /// with commas between. Its keys replace those of earlier files.
     pub(crate) fn add_file(&mut self, path: &Path) {
         let (format, text) = match file::read(path) {
             Ok(read) => read,
@@ -115,12 +115,18 @@ impl Layers {
 
     fn add_debezium_file(&mut self, path: &Path, pairs: Result<Pairs, String>) {
         let located = |message: String| format!("Debezium file {}: {message}", path.display());
+        if std::mem::replace(&mut self.has_debezium_file, true) {
+            let fix = "run each in a process of its own, or describe them in [connector.NAME] sections";
+            return self.problems.push(located(format!("two connectors' files cannot be combined; {fix}")));
+        }
         let read = match pairs {
             Ok(pairs) => debezium::translate(pairs, &self.file_text),
             Err(problem) => return self.problems.push(located(problem)),
         };
         for (key, Entry { name, value }) in read.settings {
             match value {
+                // Debezium's default does not replace an earlier file's value.
+                _ if name.is_empty() && self.has(key) => {}
                 Ok(value) => self.add(key, value, Origin::Debezium { path: path.to_owned(), key: name }),
                 Err(reason) => {
                     let [name, shown] = [name.as_str(), key].map(redaction::without_salt);
@@ -167,12 +173,12 @@ impl Layers {
 
     /// Adds a `server.properties` of Kafka's.
     fn add_kafka_file(&mut self, path: &Path) {
-        let read = kafka::read(&self.file_text, &mut self.listener_roles);
+        let read = kafka::read(&self.file_text, &mut self.kafka);
         let origin = Origin::File(path.to_owned());
         for (key, property) in read.settings {
             self.add_of_kafka(&key, property.value, origin.clone());
         }
-        self.has_kafka_file = true;
+        self.kafka_files.push(path.to_owned());
         self.problems.extend(read.problems.into_iter().map(|problem| format!("{}: {problem}", path.display())));
         self.warnings.extend(read.warnings.into_iter().map(|warning| format!("{}: {warning}", path.display())));
     }
@@ -292,6 +298,10 @@ impl Layers {
         if key == keys::POSTGRES_URL {
             self.replace_debezium_database(&origin);
         }
+        if matches!(origin, Origin::File(_)) {
+            // A later file replaces the value of an earlier `server.properties`.
+            self.said.of_broker.remove(key);
+        }
         self.unusable.remove(key);
         match values::normalized(key, value) {
             Ok(value) => drop(self.said.plain.insert(key, Setting { value, origin })),
@@ -313,8 +323,7 @@ impl Layers {
 
     /// What was said, with the keys that broker and connectors share assigned to one of them, and a warning about that.
     fn assigned(&self) -> (Said, Option<String>) {
-        let mut said =
-            Said { has_secured_controller: self.listener_roles.has_secured_controller(), ..self.said.clone() };
+        let mut said = Said { has_secured_controller: self.kafka.roles.has_secured_controller(), ..self.said.clone() };
         let warning = security::assign_shared_keys(&mut said);
         said.plain.extend(self.selected.clone());
         (said, warning)

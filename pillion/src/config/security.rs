@@ -2,6 +2,7 @@
 //!
 //! Invariant: a setting that asks for a protection is either in effect, or named in a problem or a warning.
 
+use pillion_broker::internal::security_warnings;
 use pillion_broker::{BrokerConfig, ListenerConfig, SecurityProtocol};
 
 use super::kafka;
@@ -102,6 +103,7 @@ impl BrokerSecurity<'_> {
         }
         self.check_unclaimed();
         self.check_authorizer(config);
+        self.warnings.extend(security_warnings(config));
         // After a problem with these settings, the broker would only repeat it.
         if self.problems.len() == other_problems
             && let Err(error) = config.validate_security()

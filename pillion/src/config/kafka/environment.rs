@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 use pillion_broker::SecurityProtocol;
 use pillion_client::NewTopic;
 
-use super::secrets::ImpliedSettings;
-use super::{ListenerRoles, Properties, Property, Translation, known, listeners, topics};
-use crate::config::keys::{self, ADVERTISED_LISTENERS, KAFKA_ENVIRONMENT, LISTENERS, LOG_DIRS};
-use crate::config::redaction;
+use super::secrets::{self, ImpliedSettings};
+use super::{Context, Properties, Property, Translation, bitnami, known, listeners, topics};
+use crate::config::keys::{self, ADVERTISED_LISTENERS, KAFKA_ENVIRONMENT, LISTENERS, LOG_DIRS, PROTOCOL_MAP};
+use crate::config::{file, properties, redaction};
 
 /// Broker keys that Kafka 4.4 does not list, but that compose files set: those of older versions and of plug-ins.
 const OTHER_KEYS: [&str; 8] = [
@@ -28,7 +28,7 @@ const OTHER_KEYS: [&str; 8] = [
 ];
 
 /// Prefixes of further broker keys.
-const OTHER_PREFIXES: [&str; 2] = ["confluent.", "listener.name."];
+const OTHER_PREFIXES: [&str; 3] = ["config.providers.", "confluent.", "listener.name."];
 
 /// The data directory of pillion's own image.
 pub(in crate::config) const OWN_DATA_DIRECTORY: &str = "/var/lib/pillion";
@@ -41,14 +41,22 @@ pub(in crate::config) struct Variables {
     given: Properties,
     /// The names that look like broker keys and are none.
     misspelled: Vec<String>,
+    /// The `KAFKA_*` variables that a `KAFKA_CFG_*` variable replaces with another value, by key.
+    replaced: Properties,
+    /// The keys of the variables that are set to nothing.
+    empty: Vec<String>,
+    warnings: Vec<String>,
 }
 
 impl Variables {
-    /// Picks the broker's variables. `KAFKA_CFG_*` takes precedence over `KAFKA_*`.
-    pub(in crate::config) fn of(variables: &[(String, String)]) -> Self {
+    /// Picks the broker's variables. `KAFKA_CFG_*` takes precedence over `KAFKA_*`. Only with `has_image` does it read
+    /// the files that they name.
+    pub(in crate::config) fn of(variables: &[(String, String)], has_image: bool) -> Self {
         let trimmed = variables.iter().map(|(name, value)| (name.clone(), value.trim().to_owned()));
-        let all: BTreeMap<_, _> = trimmed.filter(|(_, value)| !value.is_empty()).collect();
-        let (mut given, mut misspelled) = (Properties::new(), Vec::new());
+        let (empty, mut all): (BTreeMap<_, _>, _) = trimmed.partition(|(_, value)| value.is_empty());
+        let warnings = if has_image { bitnami::resolve_variables(&mut all) } else { Vec::new() };
+        let empty = empty.keys().filter_map(|name| name.strip_prefix("KAFKA_")).map(keys::listeners::of_variable);
+        let (mut given, mut replaced, mut misspelled) = (Properties::new(), Properties::new(), Vec::new());
         for prefix in ["KAFKA_", "KAFKA_CFG_"] {
             for (name, value) in &all {
                 let signs: &[u8] = if name.contains("_LISTENER_NAME_") { b"._-" } else { b"._" };
@@ -61,14 +69,15 @@ impl Variables {
                     || keys::listeners::base(&key).is_some();
                 let is_port = key == "port" && value.parse::<u16>().is_ok();
                 if is_listed || is_port || OTHER_PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
-                    given.insert(key, Property { name: name.clone(), value: value.clone() });
+                    let earlier = given.insert(key.clone(), Property { name: name.clone(), value: value.clone() });
+                    replaced.extend(earlier.filter(|earlier| earlier.value != *value).map(|earlier| (key, earlier)));
                 } else if prefix == "KAFKA_CFG_" || known::broker_keys().any(|own| redaction::is_misspelling(&key, own))
                 {
                     misspelled.push(name.clone());
                 }
             }
         }
-        Self { all, given, misspelled }
+        Self { all, given, misspelled, replaced, empty: empty.collect(), warnings }
     }
 
     /// The warning for a broker that does not read the variables; `None` if there are none.
@@ -88,21 +97,17 @@ impl Variables {
     }
 
     /// Translates the variables, and returns the topics to create at start as well.
-    pub(in crate::config) fn translate(
-        &self,
-        roles: &mut ListenerRoles,
-        is_member: bool,
-    ) -> (Translation, Vec<NewTopic>) {
-        let mut given = self.given.clone();
+    pub(in crate::config) fn translate(&self, context: &mut Context, is_member: bool) -> (Translation, Vec<NewTopic>) {
+        let (mut given, Translation { mut problems, mut warnings, .. }) = self.as_written_by_image();
         // The broker itself refuses a data directory that depends on ZooKeeper.
         let zookeeper = given.remove("zookeeper.connect");
         let commands = given.values().filter(|property| property.value.contains("_{")).map(|property| &property.name);
         let commands = commands.chain(self.all.keys().filter(|name| self.is_needed_command(name)));
-        let mut problems: Vec<String> =
-            commands.map(|name| format!("{name}: pillion runs no shell commands; set the value itself")).collect();
+        problems.extend(commands.map(|name| format!("{name}: pillion runs no shell commands; set the value itself")));
         problems.extend(super::other_nodes(&given));
-        roles.assume_controller();
-        let mut translation = super::translate(given, roles);
+        context.roles.assume_controller();
+        let mut translation = super::translate(given, context);
+        translation.warnings.append(&mut warnings);
         translation.problems.append(&mut problems);
         if let Some(Property { name, .. }) = zookeeper {
             translation.warnings.push(format!("{name} is ignored: pillion needs no ZooKeeper"));
@@ -117,6 +122,59 @@ impl Variables {
         let topics = topics::parse(self.all.get(topics::VARIABLE).map_or("", String::as_str), separator, is_member);
         let topics = topics.map_err(|problem| translation.problems.push(problem)).unwrap_or_default();
         (translation, topics)
+    }
+
+    /// The properties that Kafka reads after an image has written them, with the messages about them.
+    fn as_written_by_image(&self) -> (Properties, Translation) {
+        let mut given = self.given.clone();
+        let mut messages = Translation { warnings: self.warnings.clone(), ..Translation::default() };
+        secrets::overwritten_keys(&self.all).for_each(|key| drop(given.remove(key)));
+        for (key, property) in &mut given {
+            messages.unescape(key, property);
+            if key.ends_with(".location") {
+                property.value = bitnami::relocated(&self.all, &property.value);
+            }
+            let Some(Property { name, value }) = self.replaced.get(key) else { continue };
+            let message = format!("{name} and {} differ, and the images prefer different ones", property.name);
+            // Every image prefers `KAFKA_*` for these two keys.
+            if [LISTENERS, PROTOCOL_MAP].contains(&key.as_str()) && ["SSL", "SASL"].iter().any(|it| value.contains(it))
+            {
+                messages.problems.push(format!("{name} secures a listener, but {} differs; remove one", property.name));
+            } else {
+                messages.warnings.push(format!("{message}; pillion uses the second. Remove one"));
+            }
+        }
+        (given, messages)
+    }
+
+    /// The keys that grant access, and whose value in a file an empty variable removes. Other empty variables count as
+    /// unset, as compose files leave them.
+    pub(in crate::config) fn cleared_keys(&self) -> impl Iterator<Item = &str> {
+        let keys = self.empty.iter().map(String::as_str);
+        keys.filter(|key| matches!(*key, "super.users" | "allow.everyone.if.no.acl.found"))
+    }
+
+    /// The message about a `server.properties` that is mounted where an image reads it, and whether it has protections.
+    pub(in crate::config) fn unread_file(&self) -> Option<(String, bool)> {
+        let apaches = Some(PathBuf::from("/mnt/shared/config/server.properties")).filter(|path| path.exists());
+        let path = apaches.or_else(|| bitnami::mounted_file(&self.all, "server.properties"))?;
+        let is_protection = |(key, value): (&String, &String)| match key.as_str() {
+            LISTENERS => ["SSL://", "SASL_PLAINTEXT://"].iter().any(|name| value.to_uppercase().contains(name)),
+            // Kafka's default map has the secured protocols under their own names.
+            PROTOCOL_MAP => value
+                .to_uppercase()
+                .split(',')
+                .filter_map(|pair| pair.split_once(':'))
+                .any(|(name, protocol)| protocol.trim() != "PLAINTEXT" && name.trim() != protocol.trim()),
+            "authorizer.class.name" => !value.trim().is_empty(),
+            _ => false,
+        };
+        let is_replaced = |key: &String| self.given.contains_key(key);
+        let pairs = file::read_text(&path).and_then(|text| properties::parse(&text));
+        let is_secured =
+            pairs.map_or(true, |pairs| pairs.iter().filter(|(key, _)| !is_replaced(key)).any(is_protection));
+        let path = path.display();
+        Some((format!("{path} is not read, although Kafka's image would read it; add --config {path}"), is_secured))
     }
 
     /// The security settings that other variables than broker keys imply for these listeners.

@@ -39,7 +39,7 @@ impl ListenerRoles {
 
     /// A list without the controllers' listeners. As in Kafka, names are upper case, and an advertised address without
     /// a host has this machine's name.
-    pub(super) fn for_clients(&self, list: &str, is_advertised: bool) -> String {
+    pub(in crate::config) fn for_clients(&self, list: &str, is_advertised: bool) -> String {
         let listeners = items(list).filter_map(|listener| {
             let Some((name, address)) = listener.split_once("://") else { return Some(listener.to_owned()) };
             let name = name.to_uppercase();

@@ -29,7 +29,7 @@ log.retention.check.interval.ms=300000
 ";
 
 fn translated(text: &str) -> Translation {
-    read(text, &mut ListenerRoles::default())
+    read(text, &mut Context::default())
 }
 
 fn settings(translation: &Translation) -> Vec<(&str, &str)> {

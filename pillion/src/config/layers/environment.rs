@@ -50,8 +50,8 @@ impl Layers {
     /// Adds Kafka's variables between the file and `PILLION_*`, and the images' defaults below the file. Call it last,
     /// because any layer may set `kafka.environment`.
     pub(crate) fn add_kafka_environment(&mut self, variables: &[(String, String)]) {
-        let variables = Variables::of(variables);
         let has_image = self.said.plain.get(KAFKA_ENVIRONMENT).is_some_and(|setting| setting.value == "true");
+        let variables = Variables::of(variables, has_image);
         match self.said.plain.get(KAFKA_ENVIRONMENT) {
             None => self.warnings.extend(variables.unread_warning()),
             Some(setting) => match setting.value.parse() {
@@ -62,9 +62,11 @@ impl Layers {
                 }
             },
         }
-        if has_image || self.has_kafka_file {
+        self.close_controller_listeners();
+        if has_image || !self.kafka_files.is_empty() {
             let implied = variables.implied(&security::protocols(&self.said.plain)).find(has_image);
             self.problems.extend(implied.problems);
+            self.warnings.extend(implied.warnings);
             for (key, property) in implied.settings {
                 if !self.has(&key) && !self.said.of_broker.contains_key(key.as_str()) {
                     self.add_of_kafka(&key, property.value, Origin::Environment(property.name));
@@ -73,9 +75,31 @@ impl Layers {
         }
     }
 
+    /// Removes the listeners of a `server.properties` that only a later layer has named as the controller's.
+    fn close_controller_listeners(&mut self) {
+        for key in [LISTENERS, ADVERTISED_LISTENERS] {
+            if let Some(Setting { value, origin: Origin::File(path) }) = self.said.plain.get_mut(key)
+                && self.kafka_files.contains(path)
+            {
+                *value = self.kafka.roles.for_clients(value, false);
+            }
+        }
+    }
+
     fn apply_kafka_variables(&mut self, variables: &Variables) {
+        if self.kafka_files.is_empty()
+            && let Some((message, is_secured)) = variables.unread_file()
+        {
+            if is_secured { self.problems.push(message) } else { self.warnings.push(message) }
+        }
+        for key in variables.cleared_keys() {
+            let is_kafkas = |path| self.kafka_files.contains(path);
+            if matches!(self.said.plain.get(key), Some(Setting { origin: Origin::File(path), .. }) if is_kafkas(path)) {
+                self.said.plain.remove(key);
+            }
+        }
         let is_member = self.has(keys::CLUSTER_POSTGRES);
-        let (translation, topics) = variables.translate(&mut self.listener_roles, is_member);
+        let (translation, topics) = variables.translate(&mut self.kafka, is_member);
         for (key, property) in translation.settings {
             let origin = self.said.plain.get(key.as_str()).map(|setting| &setting.origin);
             if keys::listeners::is_shared(&key) || !matches!(origin, Some(Origin::Environment(_) | Origin::Flag(_))) {
