@@ -14,6 +14,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "peers"))
 
 import authorization
+import configuration
 import group_input
 import security_input
 import tools
@@ -24,7 +25,7 @@ from security import ADMIN, AUTHORIZER, SUPER_USERS, sasl_settings
 from client import Client
 
 SCENARIOS = security_input.SCENARIOS + group_input.SCENARIOS + tools.SCENARIOS
-NAMES = [scenario.__name__ for scenario in authorization.FAMILIES + SCENARIOS]
+NAMES = [scenario.__name__ for scenario in authorization.FAMILIES + SCENARIOS] + ["configuration"]
 SETTINGS = {
     **sasl_settings("SASL_PLAINTEXT", [*authorization.USERS, "literal", "wildcard"]),
     **AUTHORIZER,
@@ -43,7 +44,9 @@ KAFKA_SETTINGS = {
 }
 
 
-def play(admin, name, topic_ids):
+def play(program, admin, name, topic_ids):
+    if name == "configuration":
+        configuration.play(program, admin)
     for family in authorization.FAMILIES:
         for user in authorization.USERS if family.__name__ == name else []:
             client = admin.as_user(user)
@@ -68,7 +71,7 @@ def interview(program, names):
             print(f"{broker.name}: {name}", file=sys.stderr)
             admin.answers = answers[name] = {}
             try:
-                play(admin, name, topic_ids)
+                play(program, admin, name, topic_ids)
             except (Failed, OSError) as failure:
                 admin.record("stopped early", failure)
             broker.check()

@@ -78,7 +78,7 @@ impl ClusterFlags {
         }
         let config = ClientConfig {
             bootstrap_servers: config::bootstrap_servers(bootstrap).split(',').map(str::to_owned).collect(),
-            security: self.security.read(profile.as_ref())?,
+            security: self.security.read(profile.as_ref(), bootstrap)?,
             request_timeout: self.timeout,
             ..ClientConfig::default()
         };

@@ -14,10 +14,10 @@ pub(super) const CAPTURE_KINDS: [&str; 2] = ["outbox", "tables"];
 /// Where settings come from.
 #[derive(Debug, Args, Default)]
 pub(super) struct ConfigurationFlags {
-    /// Read settings from a TOML file, a Kafka server.properties or a Debezium connector file. PILLION_* variables and
-    /// flags override it
+    /// Read settings from a TOML file, a Kafka server.properties or a Debezium connector file; can be repeated.
+    /// Later files, PILLION_* variables and flags override it
     #[arg(long, value_name = "FILE", env = "PILLION_CONFIG", global = false)]
-    pub(super) config: Option<PathBuf>,
+    pub(super) config: Vec<PathBuf>,
     /// Override one setting (`pillion config keys` lists them); can be repeated
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub(super) set: Vec<String>,
@@ -32,7 +32,7 @@ impl ConfigurationFlags {
     /// The layers, values not looked at yet.
     pub(super) fn layers(&self, parts: Parts, add_flags: impl FnOnce(&mut Layers)) -> Layers {
         let mut layers = Layers::default();
-        if let Some(path) = &self.config {
+        for path in &self.config {
             layers.add_file(path);
         }
         let variables = layers.decode_environment(std::env::vars_os());

@@ -11,7 +11,7 @@ use super::cluster::HEADING;
 use super::profile::store::Profile;
 use super::text::escaped;
 use crate::config::redaction;
-use crate::config::{BOOTSTRAP_SERVERS, environment_name, normalized, read_properties};
+use crate::config::{BOOTSTRAP_SERVERS, bootstrap_servers, environment_name, normalized, read_properties};
 
 /// TLS and SASL, with the flag names of Kafka's own tools.
 #[derive(Debug, Args)]
@@ -40,12 +40,23 @@ pub(super) struct SecurityFlags {
 }
 
 impl SecurityFlags {
-    /// Combines profile, file, environment and flags. Each takes precedence over those before it.
-    pub(super) fn read(&self, profile: Option<&Profile>) -> Result<SecurityConfig> {
+    /// Combines profile, file, environment and flags. Each takes precedence over those before it. `bootstrap` is the
+    /// address that the command uses, which a warning compares with the file's.
+    pub(super) fn read(&self, profile: Option<&Profile>, bootstrap: &str) -> Result<SecurityConfig> {
         let mut security = profile.map(Profile::security).transpose()?.unwrap_or_default();
         let origin = self.command_config.as_deref().map(|path| path.to_string_lossy()).unwrap_or_default();
-        for (key, value) in self.file_settings()?.iter().filter(|(key, _)| key != BOOTSTRAP_SERVERS) {
+        let (addresses, settings): (Vec<_>, _) =
+            self.file_settings()?.into_iter().partition(|(key, _)| key == BOOTSTRAP_SERVERS);
+        for (key, value) in &settings {
             set(&mut security, key, value, &origin)?;
+        }
+        if addresses.last().is_some_and(|(_, own)| !own.is_empty() && !share_an_address(own, bootstrap)) {
+            let warning = format!(
+                "{BOOTSTRAP_SERVERS} in {} is ignored, and this command connects to {bootstrap}. To use the \
+                 file's address, give it with -b, or save the file with `pillion profile set`",
+                redaction::masked(&origin)
+            );
+            writeln!(std::io::stderr(), "warning: {}", escaped(&warning))?;
         }
         for key in SecurityConfig::keys() {
             let name = environment_name(key);
@@ -98,6 +109,11 @@ impl SecurityFlags {
         };
         self.command_properties.iter().map(parse).collect()
     }
+}
+
+fn share_an_address(one: &str, other: &str) -> bool {
+    let [one, other] = [one, other].map(|list| bootstrap_servers(list).replace("localhost:", "127.0.0.1:"));
+    one.split(',').any(|address| other.split(',').any(|other| other == address))
 }
 
 /// Sets one key. The error names `origin`, and has no secret in it.

@@ -138,7 +138,7 @@ impl Arguments {
 
     /// The connectors that flags or a file name, by name; none where no database is named.
     fn connectors(&self, cluster: &Cluster) -> Result<Vec<(String, ConnectorConfig)>> {
-        if self.source.postgres.is_none() && self.configuration.config.is_none() && self.configuration.set.is_empty() {
+        if self.source.postgres.is_none() && self.configuration.config.is_empty() && self.configuration.set.is_empty() {
             return Ok(Vec::new());
         }
         let parts = Parts { broker: false, connector: true };

@@ -2,6 +2,7 @@
 
 mod configuration;
 mod kafka;
+mod kafka_security;
 mod produce;
 mod secrets;
 

@@ -38,6 +38,7 @@ mod replica_set;
 mod resync;
 mod saga;
 mod secured;
+mod securing;
 mod several_connectors;
 mod shop;
 mod tool_limits;

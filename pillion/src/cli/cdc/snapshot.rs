@@ -79,7 +79,7 @@ pub(super) fn table_connector(
     let parts = Parts { broker: false, connector: true };
     let layers = configuration.layers(parts, |layers| {
         source.add_to(layers);
-        if configuration.config.is_none() {
+        if configuration.config.is_empty() {
             let list = tables.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
             layers.add_default(config::CAPTURE, "tables");
             layers.add_default(config::TABLE_INCLUDE_LIST, if list.is_empty() { ".*" } else { &list });

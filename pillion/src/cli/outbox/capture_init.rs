@@ -75,7 +75,7 @@ impl Init {
     fn read(&self) -> Result<ConnectorConfig> {
         let configuration = self.configuration.read(Parts { broker: false, connector: true }, |layers| {
             // In a file, a connector without `capture` is an outbox's.
-            if self.configuration.config.is_none() {
+            if self.configuration.config.is_empty() {
                 layers.add_default(CAPTURE, "tables");
             }
             self.source.add_to(layers);

@@ -9,11 +9,12 @@ fn flags_have_the_last_word_over_the_file() {
         command_config: Some(path.clone()),
         command_properties: properties.iter().map(|&property| property.to_owned()).collect(),
     };
-    let read = flags(&["security.protocol=SASL_SSL", "sasl.username=u", "sasl.password=hunter2"]).read(None).unwrap();
+    let read =
+        flags(&["security.protocol=SASL_SSL", "sasl.username=u", "sasl.password=hunter2"]).read(None, "").unwrap();
     assert_eq!(read.protocol().name(), "SASL_SSL");
     for wrong in ["security.protocol=TLS", "no.such.key=1", "nothing"] {
-        assert!(flags(&[wrong]).read(None).is_err(), "{wrong}");
+        assert!(flags(&[wrong]).read(None, "").is_err(), "{wrong}");
     }
-    let error = format!("{:#}", flags(&["sasl.password=hunter2"]).read(None).unwrap_err());
+    let error = format!("{:#}", flags(&["sasl.password=hunter2"]).read(None, "").unwrap_err());
     assert!(error.contains("sasl.") && !error.contains("hunter2"), "{error}");
 }
