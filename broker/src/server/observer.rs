@@ -115,6 +115,13 @@ impl BrokerObserver {
         Some(self.observed.state.upgrade()?.metrics.damage.healed.get())
     }
 
+    /// A number that changes whenever a stored password is set or deleted; `None` once the broker has stopped.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn credentials_version(&self) -> Option<u64> {
+        Some(self.observed.state.upgrade()?.authentication.credentials.version())
+    }
+
     /// The counts of logins, and the expiry of the listeners' certificates; `None` once the broker has stopped.
     #[must_use]
     pub fn authentication(&self) -> Option<AuthenticationSnapshot> {

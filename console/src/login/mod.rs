@@ -78,12 +78,12 @@ impl LoginError {
 pub(crate) struct Login {
     verifier: Verifier,
     sessions: Mutex<Sessions>,
-    throttle: Mutex<Throttle>,
+    throttle: Throttle,
 }
 
 impl Login {
     pub(crate) fn new(watched: &Watched) -> Arc<Self> {
-        let throttle = Mutex::new(Throttle::new(Instant::now()));
+        let throttle = Throttle::new(Instant::now());
         Arc::new(Self { verifier: Verifier::new(watched.clone()), sessions: Mutex::default(), throttle })
     }
 
@@ -113,19 +113,22 @@ impl Login {
     }
 
     /// Checks a password that may be a guess. The attempt is charged first and refunded on success, so
-    /// that concurrent or abandoned requests count too.
+    /// that abandoned requests count too.
     async fn attempt(&self, credentials: &Credentials, host: IpAddr) -> Result<User, LoginError> {
+        let turn = tokio::time::timeout(verifier::TIMEOUT, self.throttle.turn(host)).await;
+        let mut bucket = turn.map_err(|_| verifier::unavailable("earlier checks for this address take too long"))?;
         let started = Instant::now();
-        if !self.throttle.lock().charge(host, started) {
+        if !bucket.charge(started) {
             return Err(LoginError::Throttled);
         }
         let checked = self.verifier.verify(credentials, host).await;
         if matches!(checked, Err(LoginError::Rejected)) {
+            drop(bucket);
             // The name is not logged: it is a password whenever somebody types into the wrong field.
             tracing::warn!(%host, "a login to the console failed");
             tokio::time::sleep_until(started + FAILURE_DELAY).await;
         } else {
-            self.throttle.lock().refund(host);
+            bucket.refund();
         }
         checked
     }

@@ -1,4 +1,5 @@
-//! Checks passwords by connecting to the cluster, and remembers accepted ones for a minute.
+//! Checks passwords by connecting to the cluster, and remembers accepted ones for a minute, or until the
+//! broker of this process changes a password.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -23,7 +24,7 @@ const ACCEPTED_MAX: usize = 128;
 /// Checks at once. Each takes connections to the cluster, and key derivation there.
 const CHECKS_MAX: usize = 2;
 /// The longest check, including the wait for others.
-const TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 /// The largest response during a check, which asks for no topics.
 const RESPONSE_BYTES_MAX: usize = 64 << 10;
 /// The bits of `Alter` and `Describe` in Kafka's `authorized_operations`.
@@ -34,6 +35,8 @@ struct Accepted {
     id: UserId,
     role: Role,
     at: Instant,
+    /// The version of the broker's credentials before the check.
+    version: Option<u64>,
 }
 
 pub(super) struct Verifier {
@@ -84,9 +87,14 @@ impl Verifier {
         hmac::sign(self.key.as_ref()?, format!("{host}\0{username}\0{password}").as_bytes()).as_ref().try_into().ok()
     }
 
+    fn credentials_version(&self) -> Option<u64> {
+        self.watched.broker()?.credentials_version()
+    }
+
     fn accepted_role(&self, id: &UserId) -> Option<Role> {
+        let version = self.credentials_version();
         let mut accepted = self.accepted.lock();
-        accepted.retain(|accepted| accepted.at.elapsed() < VALIDITY);
+        accepted.retain(|accepted| accepted.at.elapsed() < VALIDITY && accepted.version == version);
         accepted.iter().find(|accepted| accepted.id == *id).map(|accepted| accepted.role)
     }
 
@@ -95,6 +103,7 @@ impl Verifier {
         if let Some(role) = self.accepted_role(&id) {
             return Ok(role);
         }
+        let version = self.credentials_version();
         let client = connect(servers, security).await.map_err(|error| match error.error_code() {
             Some(ErrorCode::SaslAuthenticationFailed) => LoginError::Rejected,
             _ => unavailable(&causes::text(&error)),
@@ -107,7 +116,7 @@ impl Verifier {
         if accepted.len() == ACCEPTED_MAX {
             accepted.pop_front();
         }
-        accepted.push_back(Accepted { id, role, at: Instant::now() });
+        accepted.push_back(Accepted { id, role, at: Instant::now(), version });
         Ok(role)
     }
 }
@@ -126,7 +135,7 @@ async fn connect(bootstrap_servers: Vec<String>, security: SecurityConfig) -> Re
     Client::connect_with(config, options).await
 }
 
-fn unavailable(cause: &str) -> LoginError {
+pub(super) fn unavailable(cause: &str) -> LoginError {
     tracing::warn!(cause = redact::text(cause), "the console cannot check a password");
     LoginError::Unavailable
 }

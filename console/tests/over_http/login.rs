@@ -1,8 +1,11 @@
 //! Sessions and failed logins.
 
+use std::sync::Arc;
+
 use pillion_client::ScramMechanism;
 use pillion_console::Console;
 use serde_json::json;
+use tokio::task::JoinSet;
 
 use crate::scene::{Answer, post};
 use crate::secured::{Secured, basic, send};
@@ -59,9 +62,9 @@ async fn a_scram_user_logs_in_until_it_is_deleted() {
     let session = cookie(&log_in(&scene.console, "", "bob", "pässword:1").await);
     assert_eq!(send(&scene.console, &basic("bob", "pässword:1"), "/api/topics", "").await.status, 200);
     admin.delete_scram_credential("bob", mechanism).await.unwrap();
-    // A login always asks the broker, and its answer then applies to the sessions with that password too.
-    assert_eq!(log_in(&scene.console, "", "bob", "pässword:1").await.status, 401);
     assert_eq!(send(&scene.console, &session, "/api/overview", "").await.status, 401);
+    assert_eq!(send(&scene.console, &basic("bob", "pässword:1"), "/api/overview", "").await.status, 401);
+    assert_eq!(log_in(&scene.console, "", "bob", "pässword:1").await.status, 401);
     scene.stop().await;
 }
 
@@ -92,4 +95,17 @@ async fn failures_look_alike_and_are_limited_while_sessions_continue() {
     }
     assert_eq!(send(console, &session, "/api/overview", "").await.status, 200);
     scene.stop().await;
+}
+
+#[tokio::test]
+async fn parallel_logins_are_limited_only_if_they_fail() {
+    let scene = Arc::new(Secured::new(&[]).await);
+    let statuses = async |password: &'static str| {
+        let attempt = |scene: Arc<Secured>| async move { log_in(&scene.console, "", "alice", password).await.status };
+        JoinSet::from_iter((0..16).map(|_| attempt(Arc::clone(&scene)))).join_all().await
+    };
+    assert_eq!(statuses("alicealice").await, [200; 16]);
+    let failed = statuses("wrong").await;
+    assert!(failed.contains(&401) && failed.contains(&429), "{failed:?}");
+    Arc::into_inner(scene).unwrap().stop().await;
 }

@@ -21,6 +21,7 @@ use crate::api::network::ResponseQueue;
 use crate::api::network::response_queue::Part;
 use crate::api::network::session::Session;
 use crate::security::authentication::SaslSettings;
+use crate::security::authentication::credentials::UserLink;
 use crate::security::authentication::exchange::{Exchange, Failure, Identity, Step};
 use crate::state::BrokerState;
 
@@ -48,6 +49,7 @@ pub(super) struct Sasl {
     /// The mechanism of the last successful exchange.
     mechanism: Option<&'static str>,
     expires_at: Option<Instant>,
+    link: Option<UserLink>,
 }
 
 enum State {
@@ -61,22 +63,28 @@ enum State {
 
 impl Sasl {
     pub(super) fn new(settings: Arc<SaslSettings>) -> Self {
-        Self { settings, state: State::Start, has_bare_tokens: false, mechanism: None, expires_at: None }
+        Self { settings, state: State::Start, has_bare_tokens: false, mechanism: None, expires_at: None, link: None }
     }
 
     pub(super) fn is_complete(&self) -> bool {
         matches!(self.state, State::Complete)
     }
 
-    /// Whether the client has to authenticate again at some time.
+    /// Whether the session can end before the connection does.
     pub(super) fn expires(&self) -> bool {
-        self.expires_at.is_some()
+        self.expires_at.is_some() || self.link.is_some()
+    }
+
+    fn is_user_deleted(&self) -> bool {
+        self.link.as_ref().is_some_and(UserLink::is_deleted)
     }
 
     /// Whether ordinary requests may be handled now. As in Kafka, an idle connection stays open after its session has
     /// expired, because clients authenticate again only before their next request.
     pub(super) fn is_valid(&self) -> bool {
-        self.is_complete() && self.expires_at.is_none_or(|expires_at| Instant::now() < expires_at)
+        self.is_complete()
+            && !self.is_user_deleted()
+            && self.expires_at.is_none_or(|expires_at| Instant::now() < expires_at)
     }
 
     /// Whether a frame of an authenticated connection belongs to [`Sasl::handle`] instead of a handler.
@@ -94,9 +102,11 @@ impl Sasl {
     /// Handles a frame. After an error, the connection must be closed once its responses have been sent.
     pub(super) async fn handle(&mut self, mut peer: Peer<'_>, frame: &Bytes) -> Result<(), Refusal> {
         if self.is_complete() && !frame.starts_with(&SaslHandshakeRequest::KEY.to_be_bytes()) {
-            return Err(Refusal::Failed(
-                "the session has expired, and the client did not authenticate again".to_owned(),
-            ));
+            return Err(Refusal::Failed(if self.is_user_deleted() {
+                format!("user {:?} has been deleted", peer.session.principal.name())
+            } else {
+                "the session has expired, and the client did not authenticate again".to_owned()
+            }));
         }
         if frame.len() > self.frame_bytes_max() {
             return Err(Refusal::Failed(format!("a frame of {} bytes is too large for a login", frame.len())));
@@ -183,9 +193,9 @@ impl Sasl {
                 let (old, new) = (peer.session.principal.name(), identity.principal.name());
                 Failure { message, reason: format!("user {old:?} authenticated again as {new:?}"), is_challenge: false }
             }
-            Step::Success(response, Identity { principal, lifetime, address }) => {
+            Step::Success(response, Identity { principal, lifetime, address, link }) => {
                 let lifetime = lifetime.filter(|lifetime| *lifetime < LIFETIME_MAX);
-                (self.state, self.mechanism) = (State::Complete, Some(mechanism));
+                (self.state, self.mechanism, self.link) = (State::Complete, Some(mechanism), link);
                 self.expires_at = lifetime.map(|lifetime| Instant::now() + lifetime);
                 peer.session.principal = principal;
                 peer.session.peer.set_ip(address.unwrap_or(peer.session.peer.ip()));

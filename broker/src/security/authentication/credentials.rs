@@ -4,7 +4,9 @@
 //! the user exists. The decoy's salt is derived from the name and a stored secret, so it stays the same across
 //! restarts. Its form and iteration count imitate a real credential, because each admin client has its own.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard, RwLock};
@@ -69,6 +71,19 @@ pub(crate) struct Credentials {
     /// The memory in use. The lock is held during a change.
     bytes: Mutex<usize>,
     bytes_max: usize,
+    /// The other end of each [`UserLink`], by user name. It is locked before `table`.
+    links: Mutex<HashMap<String, Arc<()>>>,
+    version: AtomicU64,
+}
+
+/// Ties a connection to its SCRAM user, so that the connection ends when the user's last credential is deleted.
+pub(crate) struct UserLink(Weak<()>);
+
+impl UserLink {
+    /// It stays true if a user of the same name is created later.
+    pub(crate) fn is_deleted(&self) -> bool {
+        self.0.strong_count() == 0
+    }
 }
 
 struct Table {
@@ -80,7 +95,13 @@ struct Table {
 
 impl Credentials {
     pub(super) fn new(bytes_max: usize) -> Self {
-        Self { table: RwLock::new(Table::new(&rand::random::<[u8; 32]>())), bytes: Mutex::new(0), bytes_max }
+        Self {
+            table: RwLock::new(Table::new(&rand::random::<[u8; 32]>())),
+            bytes: Mutex::new(0),
+            bytes_max,
+            links: Mutex::default(),
+            version: AtomicU64::new(0),
+        }
     }
 
     /// Replaces the credentials with the stored ones. With `stores_secret`, this also stores the decoys' secret if there
@@ -106,7 +127,32 @@ impl Credentials {
         }
         *bytes = table_bytes;
         let _old = std::mem::replace(&mut *self.table.write(), table);
+        self.announce_change();
         Ok(())
+    }
+
+    fn announce_change(&self) {
+        self.links.lock().retain(|user, _| self.exists(user));
+        self.version.fetch_add(1, Ordering::Release);
+    }
+
+    /// A number that grows with every change.
+    pub(crate) fn version(&self) -> u64 {
+        self.version.load(Ordering::Acquire)
+    }
+
+    fn exists(&self, user: &str) -> bool {
+        ScramMechanism::ALL.into_iter().any(|mechanism| self.iterations(mechanism, user).is_some())
+    }
+
+    /// The link for a connection that has proved the user's password.
+    pub(super) fn link(&self, user: &str) -> UserLink {
+        let mut links = self.links.lock();
+        UserLink(if self.exists(user) {
+            Arc::downgrade(links.entry(user.to_owned()).or_default())
+        } else {
+            Weak::new()
+        })
     }
 
     /// The iteration count of a user's credential, if there is one.
@@ -222,5 +268,6 @@ impl Edit<'_> {
         for change in changes {
             self.credentials.table.write().apply(change, &mut self.bytes);
         }
+        self.credentials.announce_change();
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::Authentication;
+use super::credentials::UserLink;
 use super::internal::{InternalLogin, InternalToken};
 use super::oauth::{self, TokenValidator};
 use super::plain::{self, PlainUsers};
@@ -38,6 +39,8 @@ pub(crate) struct Identity {
     pub(crate) lifetime: Option<Duration>,
     /// The address of the user for whom the console logged in.
     pub(crate) address: Option<IpAddr>,
+    /// `None` unless the user is one that can be deleted while the broker runs.
+    pub(crate) link: Option<UserLink>,
 }
 
 /// The result of one message.
@@ -90,9 +93,9 @@ impl Exchange {
         })
     }
 
-    fn success(&self, response: Bytes, user: &str, lifetime: Option<Duration>) -> Step {
+    fn success(&self, response: Bytes, user: &str, lifetime: Option<Duration>, link: Option<UserLink>) -> Step {
         let lifetime = lifetime.into_iter().chain(self.mechanism.session_max).min();
-        Step::Success(response, Identity { principal: Principal::User(user.into()), lifetime, address: None })
+        Step::Success(response, Identity { principal: Principal::User(user.into()), lifetime, address: None, link })
     }
 
     fn plain(&self, users: &PlainUsers, message: &[u8]) -> Result<Step, String> {
@@ -100,7 +103,7 @@ impl Exchange {
         if !users.verify(user, password) {
             return Err(wrong_password(user, users.contains(user)));
         }
-        Ok(self.success(Bytes::new(), user, None))
+        Ok(self.success(Bytes::new(), user, None, None))
     }
 
     fn scram(&mut self, shared: &Authentication, scram: ScramMechanism, message: &[u8]) -> Result<Step, String> {
@@ -122,7 +125,7 @@ impl Exchange {
         // The user may have been deleted since the first message.
         let exists = shared.credentials.iterations(scram, user).is_some();
         let response = response.filter(|_| exists).ok_or_else(|| wrong_password(user, exists))?;
-        Ok(self.success(response, user, None))
+        Ok(self.success(response, user, None, Some(shared.credentials.link(user))))
     }
 
     async fn oauth(&self, validator: &TokenValidator, message: &[u8]) -> Result<Step, String> {
@@ -131,39 +134,47 @@ impl Exchange {
             Ok((user, _)) if !authorization_id.is_empty() && authorization_id != user => {
                 Err("the authorization id differs from the token's user".to_owned())
             }
-            Ok((user, lifetime)) => Ok(self.success(Bytes::new(), &user, Some(lifetime))),
+            Ok((user, lifetime)) => Ok(self.success(Bytes::new(), &user, Some(lifetime), None)),
             Err(reason) => Ok(Step::Failure(Failure { message: INVALID_TOKEN.to_owned(), reason, is_challenge: true })),
         }
     }
 }
 
 async fn internal(shared: &Authentication, token: &InternalToken, message: &[u8]) -> Result<Step, String> {
-    let success = |principal, address| Step::Success(Bytes::new(), Identity { principal, lifetime: None, address });
+    let success =
+        |principal, address, link| Step::Success(Bytes::new(), Identity { principal, lifetime: None, address, link });
     let (user, password) = plain::parse(message)?;
     let (address, password) = match token.check(password) {
         Some(InternalLogin::Process) if user == Principal::Internal.name() => {
-            return Ok(success(Principal::Internal, None));
+            return Ok(success(Principal::Internal, None, None));
         }
         Some(InternalLogin::User { address, password }) => (address, password),
         _ => return Err("this listener is reserved for the broker's own process".to_owned()),
     };
     // Every source of users is checked, so that the time does not depend on which one has the user.
-    let (mut is_valid, mut exists) = (false, false);
+    let (mut is_plain_user, mut is_scram_user, mut exists, mut mechanisms) = (false, false, false, Vec::new());
     for verifier in shared.listeners.iter().flat_map(|listener| listener.verifiers()) {
-        if let Verifier::Plain(users) = verifier {
-            is_valid |= users.verify(user, password) && !password.is_empty();
-            exists |= users.contains(user);
+        match verifier {
+            Verifier::Plain(users) => {
+                is_plain_user |= users.verify(user, password) && !password.is_empty();
+                exists |= users.contains(user);
+            }
+            Verifier::Scram(scram) => mechanisms.push(*scram),
+            Verifier::OAuth(_) | Verifier::Internal(_) => {}
         }
     }
-    for scram in ScramMechanism::ALL {
+    // Kafka's tools change one mechanism at a time, so the credential of a disabled one may be outdated. If no listener
+    // offers SCRAM, the credentials exist only for the console.
+    for scram in ScramMechanism::ALL.into_iter().filter(|scram| mechanisms.is_empty() || mechanisms.contains(scram)) {
         let (credential, password) = (shared.credentials.for_login(scram, user), password.to_owned());
-        is_valid |= shared.compute(move || scram.verify(&credential, &password)).await == Some(true);
+        is_scram_user |= shared.compute(move || scram.verify(&credential, &password)).await == Some(true);
         exists |= shared.credentials.iterations(scram, user).is_some();
     }
-    if !is_valid {
+    if !is_plain_user && !is_scram_user {
         return Err(format!("{} (web console, from {address})", wrong_password(user, exists)));
     }
-    Ok(success(Principal::User(user.into()), Some(address)))
+    let link = (!is_plain_user).then(|| shared.credentials.link(user));
+    Ok(success(Principal::User(user.into()), Some(address), link))
 }
 
 /// An unknown name is not logged, because it may be a password that was typed into the wrong field.

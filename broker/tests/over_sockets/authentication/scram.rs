@@ -151,3 +151,67 @@ fn a_configured_user_is_applied_again_only_when_its_password_changes() {
     assert!(broker.reload_from(config(directory.path(), &settings)).is_empty());
     assert!(log_in(&broker, "changed", "rotated").is_some());
 }
+
+#[test]
+fn a_user_that_leaves_its_list_is_deleted_but_a_missing_list_deletes_nobody() {
+    let (directory, secrets) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let users = file(secrets.path(), "users", "leaver=one\nlate=two");
+    let settings = [&SCRAM[..], &[("sasl.scram.users.file", &*users)]].concat();
+    let broker = TestBroker::start(directory.path(), &settings);
+    let mut leaver = log_in(&broker, "leaver", "one").unwrap();
+    assert_eq!(alter(&mut leaver, &[], vec![upsertion("created", "three", "salt", 4_096)]), [0]);
+    file(secrets.path(), "users", "late=two");
+    assert!(broker.reload_from(config(directory.path(), &settings)).is_empty());
+    assert!(!is_served(&mut leaver) && log_in(&broker, "leaver", "one").is_none());
+    broker.stop();
+
+    let broker = TestBroker::start(directory.path(), &[SCRAM[0], SCRAM[1], NO_DELAY]);
+    assert!(log_in(&broker, "admin", "secret").is_some() && log_in(&broker, "late", "two").is_some());
+    broker.stop();
+
+    file(secrets.path(), "users", "leaver=one");
+    let broker = TestBroker::start(directory.path(), &settings);
+    assert!(log_in_with(&broker, &SHA_512, ("late", "two"), |nonce| format!("c=biws,r={nonce}")).is_none());
+    assert!(log_in(&broker, "leaver", "one").is_some() && log_in(&broker, "created", "three").is_some());
+}
+
+#[test]
+fn a_deleted_users_connections_end_and_a_new_password_ends_none() {
+    let broker = broker_with(&SCRAM, &[]);
+    let mut admin = log_in(&broker, "admin", "secret").unwrap();
+    let mut set = |deleted: &[&str], password: Option<&str>| {
+        let upsertions = password.map(|password| upsertion("bob", password, "salt", 4_096));
+        assert_eq!(alter(&mut admin, deleted, upsertions.into_iter().collect()), [0]);
+    };
+    set(&[], Some("one"));
+    let mut bob = log_in(&broker, "bob", "one").unwrap();
+    set(&[], Some("two"));
+    assert!(is_served(&mut bob));
+    set(&["bob"], None);
+    set(&[], Some("three"));
+    assert!(!is_served(&mut bob) && is_served(&mut log_in(&broker, "bob", "three").unwrap()));
+}
+
+/// Whether the web console's login accepts a password.
+fn console_accepts(broker: &TestBroker, user: &str, password: &str) -> bool {
+    let access = broker.internal().expect("the broker is secured");
+    let password = access.password_for([127, 0, 0, 1].into(), password);
+    super::plain(&mut Client::connect(access.address()), user, &password).error_code == 0
+}
+
+#[test]
+fn the_console_refuses_a_password_that_every_listener_refuses() {
+    let directory = tempfile::tempdir().unwrap();
+    let broker = TestBroker::start(directory.path(), &[&SCRAM[..], &[(MECHANISMS, SHA_256.0)]].concat());
+    let rotated = upsertion("admin", "rotated", "salt", 4_096);
+    assert_eq!(alter(&mut log_in(&broker, "admin", "secret").unwrap(), &[], vec![rotated]), [0]);
+    assert!(console_accepts(&broker, "admin", "rotated") && !console_accepts(&broker, "admin", "secret"));
+
+    // Bitnami's variables list each user for PLAIN and for SCRAM.
+    let directory = tempfile::tempdir().unwrap();
+    let broker =
+        TestBroker::start(directory.path(), &[&super::PLAIN[..], &[("sasl.scram.users", "gone=one")]].concat());
+    assert!(console_accepts(&broker, "gone", "one"));
+    broker.stop();
+    assert!(!console_accepts(&TestBroker::start(directory.path(), &super::PLAIN), "gone", "one"));
+}
