@@ -13,13 +13,14 @@ use tokio_util::sync::CancellationToken;
 
 use super::{BrokerState, TopicChangeError, TopicRefusal, TopicSpec};
 use crate::accounting::WarningRate;
-use crate::config::group::{GroupConfigError, check_dead_letter_topic};
+use crate::config::group::{GroupConfig, GroupConfigError, check_dead_letter_topic};
 use crate::config::topic::{DEAD_LETTERS_ENABLED, TopicConfig};
 use crate::coordinator::share::coordinator::dead_letters::{DeadLetterError, DeadLetters};
 use crate::coordinator::share::key::ShareKey;
 use crate::coordinator::share::window::Run;
 use crate::metadata::catalogue::Topic;
 use crate::partition::{AppendError, Partition};
+use crate::security::{Access, Operation, Principal, Resource};
 use crate::storage::in_words;
 use crate::storage::names::{InvalidTopicName, check_topic_name};
 
@@ -65,8 +66,9 @@ impl BrokerState {
                     failed.insert(key, *retry_at);
                     continue;
                 }
-                let topic = self.group_configs.get(&key.group).share.dead_letter_topic.clone();
-                let Err(obstacle) = self.write_dead_letters(&key, topic.clone(), &stop).await else {
+                let config = self.group_configs.get(&key.group);
+                let topic = config.share.dead_letter_topic.clone();
+                let Err(obstacle) = self.write_dead_letters(&key, config, &stop).await else {
                     has_progressed = true;
                     continue;
                 };
@@ -92,7 +94,7 @@ impl BrokerState {
     async fn write_dead_letters(
         self: &Arc<Self>,
         key: &ShareKey,
-        topic: Option<Arc<str>>,
+        config: Arc<GroupConfig>,
         stop: &CancellationToken,
     ) -> Result<(), Obstacle> {
         let source =
@@ -110,14 +112,15 @@ impl BrokerState {
             (taken > 0).then_some(Run { last: run.first + taken - 1, ..run })
         };
         let runs: Vec<Run> = waiting.into_iter().map_while(within_turn).collect();
+        let topic = config.share.dead_letter_topic.clone();
         // A group that consumes its own dead-letter topic would otherwise fill it for ever.
         if let Some((source, topic)) = source.zip(topic).filter(|(source, topic)| source.topic() != topic) {
             let (broker, group, letters) = (Arc::clone(self), Arc::clone(&key.group), runs.clone());
             let write = move || {
                 let target = broker.dead_letter_topic(&topic)?;
-                let copies = broker.group_configs.get(&group).share.copies_dead_letters;
-                let pool = &broker.partitions.decompression;
-                Ok::<_, Obstacle>(DeadLetters::new(&group, &source, &target, copies, pool).write(&letters))
+                let (copies, pool) = (config.share.copies_dead_letters, &broker.partitions.decompression);
+                let writer = DeadLetters::new(&group, &source, &target, copies, pool);
+                Ok::<_, Obstacle>(writer.withholding(!broker.may_copy(&config, source.topic())).write(&letters))
             };
             let written = tokio::task::spawn_blocking(write).await.map_err(|_| Obstacle::Stopping)??;
             // What was appended before a failure is archived too, or every retry would repeat it.
@@ -131,6 +134,14 @@ impl BrokerState {
         }
         self.shares.archive(key, &runs);
         Ok(())
+    }
+
+    /// Whether the user that chose a group's dead-letter topic may read `source`. A denial is logged and counted.
+    fn may_copy(&self, config: &GroupConfig, source: &str) -> bool {
+        config.dead_letter_author().is_none_or(|(user, host)| {
+            let access = Access::new(self.authorizer.as_ref(), &Principal::User(user.into()), host);
+            access.is_allowed(Operation::Read, Resource::Topic(source))
+        })
     }
 
     /// Finds or creates a dead-letter topic, and checks that it may be one. Blocks.

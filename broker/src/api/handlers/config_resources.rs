@@ -165,7 +165,7 @@ fn settings_refusal(error: &SettingsChangeError) -> Refusal {
 /// Changes a group's settings, or with `replaces` sets all of them.
 ///
 /// The broker writes dead letters with its own authority, so whoever directs them to a topic must be allowed to write
-/// to it.
+/// to it. That user is stored too, because the group may later consume a topic that the user may not read.
 pub(super) fn alter_group<'a>(
     (broker, access): (&BrokerState, &Access),
     group_id: &str,
@@ -184,8 +184,9 @@ pub(super) fn alter_group<'a>(
             check_dead_letter_topic(topic, settings.config())
                 .map_err(|error| (ErrorCode::InvalidConfig, error.to_string()))?;
             access.authorize(Operation::Write, security::Resource::Topic(topic))?;
+            return Ok(new.with_dead_letter_author(access.restricted_user()));
         }
-        Ok(new)
+        Ok(new.with_dead_letter_author(old.dead_letter_author()))
     };
     broker.group_configs.alter(&broker.catalogue, group_id, validate_only, change).map_err(|error| match error {
         GroupConfigChangeError::Refused(refusal) => refusal,

@@ -6,6 +6,7 @@ mod offset_reset;
 mod tests;
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,9 @@ pub(crate) use offset_reset::OffsetReset;
 
 use super::BrokerConfig;
 use super::topic::ConfigChange;
+
+/// The stored entry for [`GroupConfig::dead_letter_author`], as `ADDRESS USER`. Clients can neither see nor set it.
+const DEAD_LETTER_AUTHOR: &str = "pillion.dead.letter.author";
 
 /// A group's own settings and their effective values.
 #[derive(Debug, Clone)]
@@ -74,13 +78,31 @@ pub(crate) fn check_dead_letter_topic(name: &str, broker: &BrokerConfig) -> Resu
 impl GroupConfig {
     /// Loads stored settings. Unknown keys are skipped, and numbers are clamped to the broker's current bounds.
     pub(crate) fn load(stored: impl IntoIterator<Item = (String, String)>, broker: &BrokerConfig) -> Self {
-        let known = stored.into_iter().filter_map(|(name, value)| Some((GroupConfigKey::find(&name)?.name, value)));
+        let key = |name: &str| match name {
+            DEAD_LETTER_AUTHOR => Some(DEAD_LETTER_AUTHOR),
+            _ => GroupConfigKey::find(name).map(|key| key.name),
+        };
+        let known = stored.into_iter().filter_map(|(name, value)| Some((key(&name)?, value)));
         Self::resolve(known.collect(), broker)
     }
 
     /// The settings that the group has set.
     pub(crate) fn entries(&self) -> &BTreeMap<&'static str, String> {
         &self.entries
+    }
+
+    /// The user that last changed the dead-letter settings, and its address. `None` if no ACL restricts that user.
+    pub(crate) fn dead_letter_author(&self) -> Option<(&str, IpAddr)> {
+        let (address, user) = self.entries.get(DEAD_LETTER_AUTHOR)?.split_once(' ')?;
+        Some((user, address.parse().ok()?))
+    }
+
+    pub(crate) fn with_dead_letter_author(mut self, author: Option<(&str, IpAddr)>) -> Self {
+        match author.filter(|_| self.share.dead_letter_topic.is_some()) {
+            Some((user, address)) => self.entries.insert(DEAD_LETTER_AUTHOR, format!("{address} {user}")),
+            None => self.entries.remove(DEAD_LETTER_AUTHOR),
+        };
+        self
     }
 
     /// The settings after `changes`.

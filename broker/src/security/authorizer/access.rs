@@ -65,6 +65,12 @@ impl Access {
         allowed.fold(0, |bits, operation| bits | 1 << *operation as i32)
     }
 
+    /// The user and its address, unless it may do everything or can grant itself everything.
+    pub(crate) fn restricted_user(&self) -> Option<(&str, IpAddr)> {
+        let (_, Subject { user, host }) = self.restricted()?;
+        (!self.is_allowed_quietly(Operation::Alter, Resource::Cluster)).then_some((user, host))
+    }
+
     fn restricted(&self) -> Option<(&Authorizer, Subject<'_>)> {
         let (authorizer, principal, host) = self.0.as_ref()?;
         Some((authorizer, Subject { user: principal.name(), host: *host }))

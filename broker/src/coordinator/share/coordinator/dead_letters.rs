@@ -30,6 +30,7 @@ const HEADER_BYTES_MAX: usize = 64 << 10;
 
 const GONE: &str = "the record is no longer in the log";
 const TOO_LARGE: &str = "the record is too large for the dead-letter topic or the memory budget";
+const WITHHELD: &str = "the user that set the dead-letter topic may not read the record's topic";
 const UNREADABLE: &str = "the record's batch is corrupt, or too large to decompress";
 
 #[derive(Debug, Error)]
@@ -65,6 +66,7 @@ pub(crate) struct DeadLetters<'a> {
     source: &'a Partition,
     target: &'a Topic,
     copies: bool,
+    withholds: bool,
     pool: &'a DecompressionPool,
     batch: BatchBuilder,
     /// The source offset of the last letter in `batch`.
@@ -88,11 +90,17 @@ impl<'a> DeadLetters<'a> {
             source,
             target,
             copies,
+            withholds: false,
             pool,
             batch: BatchBuilder::new(Compression::None),
             last_in_batch: -1,
             written,
         }
+    }
+
+    /// With `withholds`, the letters have nothing of their records, not even the trace context.
+    pub(crate) fn withholding(self, withholds: bool) -> Self {
+        Self { withholds, ..self }
     }
 
     /// Appends a dead letter for each offset of `runs`, in order, until one fails. Blocks.
@@ -107,6 +115,9 @@ impl<'a> DeadLetters<'a> {
     }
 
     fn write_all(&mut self, offsets: &mut Peekable<impl Iterator<Item = Run>>) -> Result<(), DeadLetterError> {
+        if self.withholds {
+            return offsets.try_for_each(|run| self.push(&run, Err(WITHHELD)));
+        }
         while let Some(first) = offsets.peek().map(|run| run.first) {
             let (end, reason) = match self.source.read(first, 1, ReadFrom::Disk, Isolation::ReadUncommitted) {
                 Ok(Some(slice)) => self.write_batch(&slice, offsets)?,

@@ -3,9 +3,10 @@
 use pillion_wire::ErrorCode;
 use pillion_wire::messages::create_acls::AclCreation;
 use pillion_wire::messages::{CreateAclsRequest, SaslAuthenticateRequest, SaslHandshakeRequest, ShareFetchRequest};
+use pillion_wire::records::{Compression, Record, RecordHeader};
 
-use super::consumer::{GROUP, GROUP_RESOURCE, alter};
-use crate::support::{Client, TestBroker};
+use super::consumer::{Consumer, GROUP, GROUP_RESOURCE, REJECT, SETTINGS, TOPIC, alter, configure, progress};
+use crate::support::{Client, TestBroker, batch_of, create_topic, eventually, produce, read_all, record};
 
 const SECURED: [(&str, &str); 5] = [
     ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT"),
@@ -62,4 +63,39 @@ fn all_permissions_on_a_group_reach_neither_another_users_session_nor_a_topic() 
     assert_eq!(alter(&mut alice, (GROUP_RESOURCE, GROUP), &named), ErrorCode::TopicAuthorizationFailed.code());
     allow_alice(&mut admin, topic, "dlq.jobs", write);
     assert_eq!(alter(&mut alice, (GROUP_RESOURCE, GROUP), &named), 0);
+}
+
+#[test]
+fn a_dead_letter_has_only_what_the_user_that_asked_for_it_may_read() {
+    let (topic, group, all, read) = (2, 3, 2, 3);
+    let (directory, settings) = (tempfile::tempdir().unwrap(), [&SETTINGS[..], &SECURED].concat());
+    let broker = TestBroker::start(directory.path(), &settings);
+    let mut admin = log_in(&broker, "admin");
+    let topic_id = create_topic(&mut admin, TOPIC, 1, &[("retention.ms", "-1")]);
+    create_topic(&mut admin, "dlq.alice", 1, &[("errors.deadletterqueue.group.enable", "true")]);
+    let headers = vec![RecordHeader { key: "baggage".into(), value: Some("salary".into()) }];
+    let secret = Record { headers, ..record("salary".to_owned(), 1_000) };
+    produce(&mut admin, TOPIC, 0, batch_of(&[secret.clone(), secret], Compression::None, None));
+    allow_alice(&mut admin, group, GROUP, all);
+    allow_alice(&mut admin, topic, "dlq.alice", all);
+    let copied =
+        [("errors.deadletterqueue.topic.name", "dlq.alice"), ("errors.deadletterqueue.copy.record.enable", "true")];
+    assert_eq!(alter(&mut log_in(&broker, "alice"), (GROUP_RESOURCE, GROUP), &copied), 0);
+    // Neither another change by an administrator nor a restart lends alice more permissions.
+    configure(&mut admin, &[("share.auto.offset.reset", "earliest")]);
+    broker.stop();
+
+    let broker = TestBroker::start(directory.path(), &settings);
+    let mut admin = log_in(&broker, "admin");
+    let mut worker = Consumer::join_on(log_in(&broker, "admin"), "a", topic_id);
+    worker.fetch();
+    let mut reject = |admin: &mut Client, offset: i64| {
+        assert_eq!(worker.acknowledge(&[(offset, offset, &[REJECT])]), 0);
+        eventually("archiving", || progress(admin)[0].0 == offset + 1);
+        read_all(admin, "dlq.alice", 0).pop().unwrap()
+    };
+    let withheld = format!("{:?}", reject(&mut admin, 0));
+    assert!(!withheld.contains("salary") && withheld.contains("may not read"), "{withheld}");
+    allow_alice(&mut admin, topic, TOPIC, read);
+    assert_eq!(reject(&mut admin, 1).value, Some("salary".into()));
 }
