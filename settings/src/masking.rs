@@ -1,7 +1,7 @@
 //! Keeps secrets out of messages, logs and debug output.
 //!
 //! The value of a secret setting is never put into a message. [`Masker`] finds secrets in other places: credentials in
-//! a URL, an assignment that became part of another key's value, and the salt in the key of a hash mask.
+//! a URL and its query, an assignment that became part of another key's value, and the salt in the key of a hash mask.
 
 pub mod urls;
 
@@ -82,6 +82,7 @@ impl Masker {
                 let mask = part.find(HASH_MASK).map(|start| &part[start..]);
                 secrets.extend(mask.map(|mask| (mask.to_owned(), without_salt(mask))));
             }
+            secrets.extend(query_parameters(value));
         }
         Secrets(secrets)
     }
@@ -106,6 +107,26 @@ fn user_information(value: &str) -> Option<(String, String)> {
     let (scheme, user) = before.split_once("://").unwrap_or(("", before));
     let is_secret = user.contains(':') || (scheme.contains("http") && !user.is_empty());
     is_secret.then(|| (format!("{user}@"), format!("{HIDDEN}@")))
+}
+
+/// The parameters of the web addresses in a value, longest first. Any of them may be a key, whatever its name. Those
+/// with a placeholder such as `{traceId}` are kept.
+fn query_parameters(value: &str) -> Vec<(String, String)> {
+    let addresses = value.split_whitespace().filter_map(|word| Some(&word[urls::web_address_start(word)?..]));
+    let mut found = Vec::new();
+    for address in addresses {
+        let mut rest = &address[address.find(['?', '#']).unwrap_or(address.len())..];
+        while !rest.is_empty() {
+            let parameter;
+            (parameter, rest) = rest.split_at(rest[1..].find(['&', '#']).map_or(rest.len(), |end| end + 1));
+            let (name, secret) = parameter.split_at(parameter.find('=').unwrap_or(0) + 1);
+            if !secret.is_empty() && !secret.contains('{') {
+                found.push((parameter.to_owned(), format!("{name}{HIDDEN}")));
+            }
+        }
+    }
+    found.sort_by_key(|(parameter, _)| std::cmp::Reverse(parameter.len()));
+    found
 }
 
 /// Secrets, each with enough context to be found in a message, and their replacements.

@@ -9,7 +9,7 @@ mod keys;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use pillion_settings::masking::KAFKA_HIDDEN as HIDDEN;
+use pillion_settings::masking::{KAFKA_HIDDEN as HIDDEN, urls};
 
 use super::{BrokerConfig, ConfigError, SettingDescription, described};
 use keys::Lookup;
@@ -70,7 +70,10 @@ pub(crate) struct AuthenticationSettings {
 
 impl fmt::Debug for AuthenticationSettings {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        formatter.debug_map().entries(self.given().map(|(key, _, value)| (key, value.unwrap_or(HIDDEN)))).finish()
+        formatter
+            .debug_map()
+            .entries(self.given().map(|(key, _, value)| (key, urls::in_value(value.unwrap_or(HIDDEN)))))
+            .finish()
     }
 }
 

@@ -9,6 +9,7 @@ use axum::response::Response;
 use pillion_broker::{BrokerObserver, TopicSnapshot};
 use pillion_cdc::SourceName;
 use pillion_client::{Client, ConfigEntry, ConfigResource, ConfigSource, Offset, TopicListing};
+use pillion_settings::masking::urls;
 use pillion_trace_context::redact;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -142,7 +143,8 @@ pub(super) fn config(entry: &ConfigEntry) -> Value {
         ConfigSource::Default => "default",
         ConfigSource::Other => "other",
     };
-    let value = entry.value.as_deref().filter(|_| !entry.is_sensitive).map(redact::text);
+    let value =
+        entry.value.as_deref().filter(|_| !entry.is_sensitive).map(|value| redact::text(&urls::in_value(value)));
     json!({ "name": entry.name, "value": value, "source": source, "isSensitive": entry.is_sensitive })
 }
 

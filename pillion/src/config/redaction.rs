@@ -93,6 +93,8 @@ mod tests {
             ("https://token@host", "https://********@host"),
             ("me:secret@host:9092", "********@host:9092"),
             ("http://host/{traceId}?API_KEY=a&b", "http://host/{traceId}?API_KEY=********"),
+            ("https://host/keys?k=1&k=12&hunter2", "https://host/keys?k=********&k=********&********"),
+            ("http://host/?id={traceId}&sig=a,b", "http://host/?id={traceId}&sig=********"),
             ("shopdatabase.password = two words", "shopdatabase.password =********"),
             ("shopbasic.auth.user.info=me:pw", "shopbasic.auth.user.info=********"),
             ("acolumn.mask.hash.MD5.with.salt.pepper=t.c", "acolumn.mask.hash.MD5.with.salt.********"),

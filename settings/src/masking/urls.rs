@@ -2,6 +2,26 @@
 
 use super::{MASK, is_secret_name};
 
+/// Endings of the names under which services take a key or a signature in a URL, besides those of all secrets.
+const SECRET_PARAMETERS: [&str; 8] = ["key", "sig", "signature", "credential", "auth", "authorization", "jwt", "code"];
+
+/// The position of the first `http://` or `https://`, in any letter case.
+pub(super) fn web_address_start(text: &str) -> Option<usize> {
+    let lower = text.to_ascii_lowercase();
+    ["http://", "https://"].into_iter().filter_map(|scheme| lower.find(scheme)).min()
+}
+
+/// A setting's value, with the user, the password and the query of a web address in it masked.
+pub fn in_value(value: &str) -> String {
+    let (before, address) = value.split_at(web_address_start(value).unwrap_or(value.len()));
+    format!("{before}{}", url(address))
+}
+
+fn is_secret_parameter(name: &str) -> bool {
+    let lower = name.to_ascii_lowercase();
+    is_secret_name(name) || SECRET_PARAMETERS.iter().any(|ending| lower.ends_with(ending))
+}
+
 /// Masks the user, the password and the query of a value that was meant to be a URL. The value may be malformed, as one
 /// with an unescaped `/` or `@` in its password is, so this masks too much rather than too little.
 pub fn url(value: &str) -> String {
@@ -60,7 +80,7 @@ fn replace_secret_parameters(url: &str, replace: impl Fn(&str) -> Option<String>
     let Some((path, query)) = url.split_once('?') else { return url.to_owned() };
     let (query, fragment) = query.split_at(query.find('#').unwrap_or(query.len()));
     let parameters = query.split('&').filter_map(|parameter| match parameter.split_once('=') {
-        Some((name, _)) if is_secret_name(name) => replace(name),
+        Some((name, _)) if is_secret_parameter(name) => replace(name),
         _ => Some(parameter.to_owned()),
     });
     format!("{path}?{}{fragment}", parameters.collect::<Vec<_>>().join("&"))

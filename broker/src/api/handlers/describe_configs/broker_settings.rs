@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use pillion_settings::masking::urls;
 use pillion_wire::messages::describe_configs::{DescribeConfigsResourceResult, DescribeConfigsSynonym};
 
 use super::{source, synonym};
@@ -36,13 +37,13 @@ impl BrokerSettings {
         fixed.chain(rows).chain(self.security()).collect()
     }
 
-    /// The TLS and SASL settings. A secret is marked as sensitive, and has no value.
+    /// The TLS and SASL settings. A secret is marked as sensitive, and has no value. A URL may contain a key.
     fn security(&self) -> impl Iterator<Item = DescribeConfigsResourceResult> {
         let settings = &self.settings.config().authentication;
         let given = settings.given().map(|(key, row, value)| (key, row, value, Layer::Start));
         let defaults = settings.defaults().map(|row| (row.name, row, row.default_value(), Layer::BuiltIn));
         given.chain(defaults).map(|(key, row, value, layer)| {
-            let (name, value) = (key.to_owned(), value.map(str::to_owned));
+            let (name, value) = (key.to_owned(), value.map(urls::in_value));
             let own = (layer == Layer::Start || value.is_some()).then(|| DescribeConfigsSynonym {
                 name: name.clone(),
                 value: value.clone(),
