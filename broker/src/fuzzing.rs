@@ -236,7 +236,7 @@ fn scram_exchange(bytes: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn bearer_token(bytes: &[u8]) -> Option<Vec<u8>> {
-    jsonwebtoken::decode_header(oauth::parse(bytes)?.1).ok().and(None)
+    crate::security::authentication::token::Token::parse(oauth::parse(bytes)?.1).ok().and(None)
 }
 
 /// The rules, and on the next line a subject.

@@ -5,11 +5,13 @@ use std::path::Path;
 use std::time::Duration;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use pillion_tls::internal::{Trust, Verifier};
 use pillion_trace_context::http_client;
+use pillion_trace_context::internal::TlsFailure;
 use ring::digest::{SHA256, digest};
+use rustls::ClientConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::{ClientConfig, RootCertStore};
 use serde::Deserialize;
 use thiserror::Error;
 
@@ -136,7 +138,7 @@ impl Registry {
             Ok(response) => response,
             Err(error) => {
                 let mut reason = error.to_string();
-                if reason.contains("UnknownIssuer") {
+                if TlsFailure::find(&error).is_some_and(|failure| failure.is_untrusted()) {
                     reason.push_str(". Set schema.registry.ssl.ca.location to the certificate of its CA");
                 }
                 return Err(RegistryError::Unavailable { url, reason });
@@ -167,22 +169,21 @@ fn describe(status: u16, message: Option<&str>) -> String {
 }
 
 fn tls_config(ca_file: Option<&Path>) -> Result<ClientConfig, String> {
-    let mut roots = RootCertStore::empty();
-    match ca_file {
+    let trust = match ca_file {
         // A PEM error may quote the file, which may contain a private key.
         Some(path) if path.is_file() => {
             let certificates = CertificateDer::pem_file_iter(path);
             let certificates = certificates.map_err(|error| format!("{}: {error}", path.display()))?;
-            roots.add_parsable_certificates(certificates.map_while(Result::ok));
+            match Trust::of_certificates(certificates.map_while(Result::ok).collect()) {
+                Ok(trust) => trust,
+                Err(pillion_tls::ErrorKind::NoCertificate) => return Err(format!("{} has none", path.display())),
+                Err(problem) => return Err(format!("{}: {problem}", path.display())),
+            }
         }
         Some(path) => return Err(format!("{} is not a file", path.display())),
-        None => roots = http_client::system_roots(),
-    }
-    if roots.is_empty() {
-        let source = ca_file.map_or_else(|| "this system".to_owned(), |path| path.display().to_string());
-        return Err(format!("{source} has none"));
-    }
+        None => Trust::of_system(http_client::system_roots()).ok_or("this system has none")?,
+    };
     let versions = ClientConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
         .with_safe_default_protocol_versions();
-    Ok(versions.map_err(|error| error.to_string())?.with_root_certificates(roots).with_no_client_auth())
+    Ok(Verifier::new(trust, true).install(versions.map_err(|error| error.to_string())?).with_no_client_auth())
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pillion_tls::ReloadingServerConfig;
+use pillion_trace_context::internal::TlsFailure;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -49,7 +50,7 @@ pub(crate) async fn open(
         let stream = acceptor.accept_with(stream, |tls| tls.set_buffer_limit(Some(SEND_BUFFER_BYTES))).await?;
         Ok((Either::Right(Box::new(stream)), peer))
     };
-    tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await?
+    tokio::time::timeout(HANDSHAKE_TIMEOUT, handshake).await?.map_err(TlsFailure::explain)
 }
 
 /// Loads the certificate again if its files have changed. After a failure the previous one stays in use.

@@ -28,6 +28,7 @@ SCENARIOS = security_input.SCENARIOS + group_input.SCENARIOS + tools.SCENARIOS
 NAMES = [scenario.__name__ for scenario in authorization.FAMILIES + SCENARIOS] + ["configuration"]
 SETTINGS = {
     **sasl_settings("SASL_PLAINTEXT", [*authorization.USERS, "literal", "wildcard"]),
+    **security_input.OAUTH_SETTINGS,
     **AUTHORIZER,
     **SUPER_USERS,
     "node.id": 1,

@@ -1,5 +1,8 @@
 """Invalid and unusual requests to the ACL, SCRAM and quota APIs, and SASL exchanges that go wrong."""
 
+import json
+from pathlib import Path
+
 from protocol import Connection, scram_credential
 from security import ADMIN, password
 
@@ -15,6 +18,18 @@ ACL = {
 }
 FILTER = {"ResourceTypeFilter": 1, "ResourceNameFilter": None, "PatternTypeFilter": 1, "PrincipalFilter": "User:f"}
 FILTER |= {"HostFilter": None, "Operation": 1, "PermissionType": 1}
+# A key set, and tokens that were signed with its keys.
+TOKENS = Path(__file__).resolve().parents[2] / "broker/tests/fixtures/tokens.json"
+OAUTH_PACKAGE = "org.apache.kafka.common.security.oauthbearer"
+OAUTH_PREFIX = "listener.name.sasl_plaintext.oauthbearer.sasl"
+OAUTH_SETTINGS = {
+    "sasl.enabled.mechanisms": "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512,OAUTHBEARER",
+    f"{OAUTH_PREFIX}.jaas.config": f'{OAUTH_PACKAGE}.OAuthBearerLoginModule required unsecuredLoginStringClaim_sub="a";',
+    f"{OAUTH_PREFIX}.server.callback.handler.class": f"{OAUTH_PACKAGE}.OAuthBearerValidatorCallbackHandler",
+    "sasl.oauthbearer.jwks.endpoint.url": TOKENS.as_uri(),
+    "sasl.oauthbearer.expected.issuer": "issuer",
+    "sasl.oauthbearer.expected.audience": "kafka",
+}
 
 
 def acl_validation(admin):
@@ -207,4 +222,14 @@ def sasl(admin):
         admin.record(f"SaslHandshake SaslAuthenticate {name}", ", ".join(answers))
 
 
-SCENARIOS = [acl_validation, acl_filters, acl_patterns, scram_validation, quota_validation, sasl]
+def bearer_tokens(admin):
+    tokens = json.loads(TOKENS.read_text())
+    for name, token in (tokens["accepted"] | tokens["refused"]).items():
+        with Connection(admin.port, seconds=10) as connection:
+            connection.call("SaslHandshake", 1, Mechanism="OAUTHBEARER")
+            response = connection.call("SaslAuthenticate", 2, AuthBytes=f"n,,\x01auth=Bearer {token}\x01\x01")
+        is_refused = response["ErrorCode"] or response["AuthBytes"]
+        admin.record(f"SaslAuthenticate OAUTHBEARER, {name}", "refused" if is_refused else "accepted")
+
+
+SCENARIOS = [acl_validation, acl_filters, acl_patterns, scram_validation, quota_validation, sasl, bearer_tokens]

@@ -187,7 +187,10 @@ def kafka_broker(folder, settings=None, host="127.0.0.1", port=None, protocol="P
     path.write_text("".join(f"{key}={value}\n" for key, value in properties.items()), encoding="utf-8")
     # Any cluster id will do. The first call may have to fetch Kafka.
     run([KAFKA, "kafka.tools.StorageTool", "format", "-t", "MkU3OEVBNTcwNTJENDM2Qk", "-c", path], seconds=900)
-    return Broker("Apache Kafka", [KAFKA, "kafka.Kafka", path], folder, host, port, {"KAFKA_HEAP_OPTS": "-Xmx1G"})
+    environment = {"KAFKA_HEAP_OPTS": "-Xmx1G"}
+    if key_set := settings.get("sasl.oauthbearer.jwks.endpoint.url"):
+        environment["KAFKA_OPTS"] = f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={key_set}"
+    return Broker("Apache Kafka", [KAFKA, "kafka.Kafka", path], folder, host, port, environment)
 
 
 def any_broker(program, folder, settings=None, **listener):

@@ -12,6 +12,6 @@ if [[ -n ${KAFKA_HOME:-} ]]; then
 else
   jars=${KAFKA_CLASSPATH:-$("$here/fetch.sh" kafka)/libs/*}
 fi
-read -ra heap <<<"${KAFKA_HEAP_OPTS:--Xmx512M}"
-exec "${JAVA_HOME:+$JAVA_HOME/bin/}java" "${heap[@]}" -XX:+UseG1GC -XX:MaxGCPauseMillis=20 \
+read -ra options <<<"${KAFKA_HEAP_OPTS:--Xmx512M} ${KAFKA_OPTS:-}"
+exec "${JAVA_HOME:+$JAVA_HOME/bin/}java" "${options[@]}" -XX:+UseG1GC -XX:MaxGCPauseMillis=20 \
   -Dlog4j2.configurationFile="$here/kafka/log4j2.properties" -cp "${CLASSPATH:+$CLASSPATH:}$jars" "$@"

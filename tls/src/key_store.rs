@@ -6,6 +6,7 @@ use rustls::crypto::ring::sign::any_supported_type;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::{CertifiedKey, SigningKey, SingleCertAndKey};
 
+use crate::algorithms::unusable_private_key;
 use crate::source::{Format, Hidden};
 use crate::{CertificateInfo, ErrorKind, Source, TlsError, pem, pkcs12};
 
@@ -84,7 +85,7 @@ impl KeyStore {
         if chain.is_empty() {
             return Err(self.error(ErrorKind::NoCertificate));
         }
-        let key = signing_key(&self.pem_key(content)?).map_err(|kind| self.key_source().error(kind))?;
+        let key = signing_key(&self.pem_key(content)?, &chain[..1]).map_err(|kind| self.key_source().error(kind))?;
         Identity::new(chain, key).map_err(|kind| self.error(kind))
     }
 
@@ -111,22 +112,19 @@ impl Identity {
         let corrupt = || ErrorKind::Invalid("a certificate is not valid X.509; the content is corrupt".to_owned());
         let parsed: Option<Vec<_>> = chain.iter().map(|certificate| CertificateInfo::parse(certificate)).collect();
         let certificate = parsed.ok_or_else(corrupt)?.into_iter().next().ok_or(ErrorKind::NoCertificate)?;
-        let key = CertifiedKey::new(chain, key);
-        match key.keys_match() {
-            Ok(()) => Ok(Self { key: Hidden(Arc::new(key)), certificate }),
-            Err(rustls::Error::InconsistentKeys(_)) => Err(ErrorKind::KeyMismatch),
-            Err(error) => Err(ErrorKind::Invalid(format!(
-                "the certificate is not supported ({error}); issue an X.509 version 3 certificate, for example by \
-                 adding a subjectAltName extension"
-            ))),
+        // rustls' own comparison refuses a version 1 certificate, which it can present all the same.
+        let (_, parsed) = x509_parser::parse_x509_certificate(&chain[0]).map_err(|_| corrupt())?;
+        if key.public_key().is_none_or(|public| *public != *parsed.public_key().raw) {
+            return Err(ErrorKind::KeyMismatch);
         }
+        Ok(Self { key: Hidden(Arc::new(CertifiedKey::new(chain, key))), certificate })
     }
 
     /// The first key of a store that has a certificate, with the certificates of its issuers.
     fn from_entries(entries: &pkcs12::Entries) -> Result<Self, ErrorKind> {
         let mut error = if entries.keys.is_empty() { ErrorKind::NoPrivateKey } else { ErrorKind::NoCertificate };
         for key in &entries.keys {
-            let key = signing_key(key)?;
+            let key = signing_key(key, &entries.certificates)?;
             for certificate in &entries.certificates {
                 match Self::new(vec![certificate.clone()], key.clone()) {
                     Ok(leaf) => return Self::new(leaf.chain_from(&entries.certificates), key),
@@ -171,9 +169,15 @@ impl Identity {
     }
 }
 
-fn signing_key(key: &PrivateKeyDer<'_>) -> Result<Arc<dyn SigningKey>, ErrorKind> {
-    any_supported_type(key).map_err(|_| {
-        let supported = "RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519";
-        ErrorKind::Invalid(format!("the private key is corrupt or of an unsupported type; use {supported}"))
-    })
+/// A key with its chain, which starts with the key's own certificate.
+///
+/// # Errors
+/// [`ErrorKind`] if the key is not supported, or the two do not match.
+pub fn identity(chain: Vec<CertificateDer<'static>>, key: &PrivateKeyDer<'_>) -> Result<Identity, ErrorKind> {
+    let key = signing_key(key, &chain)?;
+    Identity::new(chain, key)
+}
+
+fn signing_key(key: &PrivateKeyDer<'_>, certificates: &[CertificateDer<'_>]) -> Result<Arc<dyn SigningKey>, ErrorKind> {
+    any_supported_type(key).map_err(|_| unusable_private_key(certificates))
 }

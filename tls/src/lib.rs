@@ -9,15 +9,20 @@
 //!
 //! **Invariant:** no password or private key appears in debug output, a log or an error.
 
+mod algorithms;
 mod certificate;
+mod client;
 mod error;
 mod key_store;
 mod pem;
 mod pkcs12;
 mod protocols;
+mod reloading;
 mod server;
 mod source;
+mod trust;
 mod trust_store;
+mod verifier;
 
 pub use certificate::CertificateInfo;
 pub use error::{ErrorKind, TlsError};
@@ -26,6 +31,15 @@ pub use protocols::Protocols;
 pub use server::{ClientAuth, ReloadingServerConfig, ServerSettings};
 pub use source::Source;
 pub use trust_store::TrustStore;
+
+/// For pillion's own crates. These items may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::client::{ClientSettings, ReloadingClientConfig, TrustSource};
+    pub use crate::key_store::identity;
+    pub use crate::trust::Trust;
+    pub use crate::verifier::Verifier;
+}
 
 #[cfg(test)]
 mod tests;

@@ -69,6 +69,8 @@ pub(crate) fn private_key(content: &[u8], password: Option<&str>) -> Result<Priv
             "RSA PRIVATE KEY" => Ok(PrivateKeyDer::Pkcs1(section.decode()?.into())),
             "EC PRIVATE KEY" => Ok(PrivateKeyDer::Sec1(section.decode()?.into())),
             "PRIVATE KEY" => Ok(PrivateKeyDer::Pkcs8(section.decode()?.into())),
+            // It is refused with the other unsupported key types.
+            "DSA PRIVATE KEY" => Ok(PrivateKeyDer::Pkcs8(Vec::new().into())),
             "ENCRYPTED PRIVATE KEY" => pkcs12::decrypt_key(&section.decode()?, password),
             _ => continue,
         };

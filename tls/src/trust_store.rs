@@ -1,6 +1,7 @@
 //! The CA certificates that a peer's certificate is verified against.
 
 use rustls::RootCertStore;
+use rustls::pki_types::CertificateDer;
 
 use crate::source::{Format, Hidden};
 use crate::{ErrorKind, Source, TlsError, pem, pkcs12};
@@ -30,7 +31,13 @@ impl TrustStore {
     /// # Errors
     /// [`TlsError`] if the store is unreadable, empty or corrupt, or the password is wrong.
     pub fn load(&self) -> Result<RootCertStore, TlsError> {
-        self.parse(&self.read()?)
+        let mut roots = RootCertStore::empty();
+        for certificate in self.certificates(&self.read()?)? {
+            roots
+                .add(certificate)
+                .map_err(|_| self.error(ErrorKind::Invalid("a certificate is corrupt".to_owned())))?;
+        }
+        if roots.is_empty() { Err(self.error(ErrorKind::NoCertificate)) } else { Ok(roots) }
     }
 
     pub(crate) fn error(&self, kind: ErrorKind) -> TlsError {
@@ -41,7 +48,7 @@ impl TrustStore {
         self.source.read()
     }
 
-    pub(crate) fn parse(&self, content: &[u8]) -> Result<RootCertStore, TlsError> {
+    pub(crate) fn certificates(&self, content: &[u8]) -> Result<Vec<CertificateDer<'static>>, TlsError> {
         let certificates = match self.source.format(content)? {
             Format::Pem => pem::certificates(content),
             Format::Der => {
@@ -49,11 +56,6 @@ impl TrustStore {
                 pkcs12::open(content, password, "ssl.truststore.password").map(|entries| entries.trusted)
             }
         };
-        let mut roots = RootCertStore::empty();
-        for certificate in certificates.map_err(|kind| self.error(kind))? {
-            let corrupt = |error| self.error(ErrorKind::Invalid(format!("a certificate is corrupt ({error})")));
-            roots.add(certificate).map_err(corrupt)?;
-        }
-        if roots.is_empty() { Err(self.error(ErrorKind::NoCertificate)) } else { Ok(roots) }
+        certificates.map_err(|kind| self.error(kind))
     }
 }

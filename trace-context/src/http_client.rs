@@ -13,6 +13,7 @@ use reqwest::{Client, RequestBuilder};
 use rustls::{ClientConfig, RootCertStore};
 
 use crate::causes;
+use crate::tls_failure::TlsFailure;
 
 const JSON: &str = "application/json";
 
@@ -165,5 +166,5 @@ fn root_cause(error: reqwest::Error) -> io::Error {
     let error = error.without_url();
     let cause = causes::chain(&error).last().unwrap_or(&error);
     let kind = cause.downcast_ref::<io::Error>().map_or(io::ErrorKind::Other, io::Error::kind);
-    io::Error::new(kind, cause.to_string())
+    TlsFailure::find(&error).map_or_else(|| io::Error::new(kind, cause.to_string()), |tls| io::Error::new(kind, tls))
 }

@@ -22,6 +22,7 @@ mod propagators;
 mod properties;
 pub mod redact;
 pub mod telemetry;
+mod tls_failure;
 mod traceparent;
 mod tracestate;
 
@@ -30,3 +31,9 @@ pub use propagators::Propagators;
 pub use properties::{MAX_PROPERTIES_BYTES, TracingSpanContext, java_properties};
 pub use traceparent::{InvalidTraceParent, SpanId, TRACEPARENT_LENGTH, TraceId, TraceParent};
 pub use tracestate::{InvalidTraceState, MAX_TRACESTATE_BYTES, MAX_TRACESTATE_MEMBERS, TraceState};
+
+/// For pillion's own crates. These items may change in any release.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::tls_failure::TlsFailure;
+}

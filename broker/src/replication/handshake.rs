@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use pillion_trace_context::internal::TlsFailure;
 use pillion_wire::{Message, Reader};
 use ring::hmac;
 use rustls::pki_types::ServerName;
@@ -202,7 +203,11 @@ pub(super) async fn accept(
 }
 
 fn tls_error(error: std::io::Error) -> PeerError {
-    if error.kind() == std::io::ErrorKind::InvalidData { PeerError::Tls(error) } else { error.into() }
+    if error.kind() == std::io::ErrorKind::InvalidData {
+        PeerError::Tls(TlsFailure::explain(error))
+    } else {
+        error.into()
+    }
 }
 
 async fn send_proof(stream: &mut Box<dyn Stream>, proof: &[u8]) -> Result<(), PeerError> {

@@ -19,6 +19,7 @@ pub(crate) mod scram;
 mod signature;
 #[cfg(test)]
 mod tests;
+pub(crate) mod token;
 pub(crate) mod warnings;
 
 use std::sync::Arc;

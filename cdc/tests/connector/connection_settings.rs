@@ -114,7 +114,7 @@ async fn tls_parameters_of_libpq_and_of_other_drivers_take_effect() -> Result<()
     let with =
         |more: &str| encrypted.config("", "localhost", &format!("sslcert={{}}/relay.crt&sslkey={{}}/relay.key&{more}"));
     write(&with("").postgres).await?;
-    refusal(&with("ssl_min_protocol_version=TLSv1.3"), "ProtocolVersion").await?;
+    refusal(&with("ssl_min_protocol_version=TLSv1.3"), "protocol version").await?;
     refusal(&with("sslcertmode=disable"), "requires a valid client certificate").await?;
     Ok(())
 }

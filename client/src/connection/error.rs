@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pillion_trace_context::internal::TlsFailure;
 use pillion_wire::{DecodeError, EncodeError, ErrorCode};
 use thiserror::Error;
 
@@ -175,7 +176,7 @@ impl ConnectionError {
     /// What a socket's error means while a TLS session is being made.
     pub(super) fn of_handshake(address: &str, source: io::Error) -> Self {
         let advice = TlsAdvice::of(&source);
-        Self::Tls { address: address.to_owned(), advice, source: source.into() }
+        Self::Tls { address: address.to_owned(), advice, source: TlsFailure::explain(source).into() }
     }
 
     /// What a socket's error means later: an error of the TLS session, or of the socket itself.

@@ -2,6 +2,7 @@
 
 use std::io::{self, ErrorKind};
 
+use pillion_trace_context::internal::TlsFailure;
 use rustls::{AlertDescription, CertificateError};
 
 /// What to do about a TLS session that failed.
@@ -47,10 +48,6 @@ fn text(error: &rustls::Error) -> &'static str {
 
 fn of_certificate(error: &CertificateError) -> &'static str {
     match error {
-        CertificateError::UnknownIssuer => {
-            "the broker's certificate is signed by an untrusted CA; set ssl.ca.location to that CA's certificate (a \
-             PEM file)"
-        }
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
             "the broker's certificate is for another host; use a host name that the certificate lists (in \
              advertised.listeners too), or set ssl.endpoint.identification.algorithm=none"
@@ -63,6 +60,10 @@ fn of_certificate(error: &CertificateError) -> &'static str {
         }
         CertificateError::BadSignature => {
             "the broker's certificate is not signed by the trusted CA of that name; ssl.ca.location may contain an outdated CA certificate"
+        }
+        _ if TlsFailure(error.clone().into()).is_untrusted() => {
+            "the broker's certificate is signed by an untrusted CA; set ssl.ca.location to that CA's certificate (a \
+             PEM file), or to the broker's own if it is self-signed"
         }
         _ => "the broker's certificate is not valid",
     }

@@ -13,8 +13,6 @@ use rustls::pki_types::ServerName;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-use crate::security::TlsSettings;
-
 /// Read from the socket at once: two TLS records.
 const INCOMING_BYTES: usize = 32 << 10;
 
@@ -32,10 +30,10 @@ struct State {
 
 impl TlsSession {
     /// Begins a session with the host that the certificate must be for.
-    pub(super) fn new(settings: &TlsSettings, host: &str) -> io::Result<Self> {
+    pub(super) fn new(config: Arc<rustls::ClientConfig>, host: &str) -> io::Result<Self> {
         let name =
             ServerName::try_from(host.to_owned()).map_err(|error| io::Error::new(ErrorKind::InvalidInput, error))?;
-        let session = ClientConnection::new(Arc::clone(&settings.0), name).map_err(invalid)?;
+        let session = ClientConnection::new(config, name).map_err(invalid)?;
         Ok(Self { state: Mutex::new(State { session, incoming: vec![0; INCOMING_BYTES].into() }) })
     }
 

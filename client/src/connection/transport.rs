@@ -38,7 +38,7 @@ impl Transport {
             stream.set_nodelay(true).map_err(failed)?;
             let Some(settings) = tls else { return Ok(Self { stream, tls: None }) };
             let shaken = async {
-                let session = TlsSession::new(settings, host(address))?;
+                let session = TlsSession::new(settings.renewed().await, host(address))?;
                 session.handshake(&stream).await.map(|()| session)
             };
             let session = shaken.await.map_err(|error| ConnectionError::of_handshake(address, error))?;

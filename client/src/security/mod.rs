@@ -316,13 +316,13 @@ impl SecurityConfig {
     /// # Errors
     /// [`CertificateError`].
     pub fn tls_client_config(&self) -> Result<rustls::ClientConfig, CertificateError> {
-        Ok(Arc::unwrap_or_clone(self.tls_settings()?.0))
+        Ok(Arc::unwrap_or_clone(self.tls_settings()?.current()))
     }
 
     fn tls_settings(&self) -> Result<TlsSettings, CertificateError> {
         let password = self.trust_store_password.as_ref().map(Secret::expose);
         let authorities = self.authorities.clone().map(|source| TrustStore::new(source).with_password(password));
-        TlsSettings::new(authorities.as_ref(), self.key_store().as_ref(), self.verifies_host_name)
+        TlsSettings::new(authorities, self.key_store(), self.verifies_host_name)
     }
 
     fn key_store(&self) -> Option<KeyStore> {

@@ -137,7 +137,7 @@ impl OAuthConfig {
     fn endpoint(&self, url: &Secret) -> Result<Endpoint, CertificateError> {
         let password = self.authorities_password.as_ref().map(Secret::expose);
         let store = self.authorities.clone().map(|source| TrustStore::new(source).with_password(password));
-        let tls = url.expose().starts_with("https:").then(|| tls::TlsSettings::new(store.as_ref(), None, true));
+        let tls = url.expose().starts_with("https:").then(|| tls::TlsSettings::new(store, None, true));
         let without_system_certificates = |error| match error {
             CertificateError::NoSystemCertificates => {
                 let reason = "it is not set, and this machine has no CA certificates for the token endpoint".to_owned();

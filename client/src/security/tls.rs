@@ -1,20 +1,18 @@
-//! A client's TLS settings: the trusted CA certificates, its own certificate, and whether host names are checked.
+//! A client's TLS settings: the trusted certificates, its own certificate, and whether host names are checked.
 
 use std::fmt;
 use std::sync::Arc;
 
-use pillion_tls::{KeyStore, TrustStore};
-use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
+use pillion_tls::internal::{ClientSettings, ReloadingClientConfig, Trust, TrustSource};
+use pillion_tls::{KeyStore, Protocols, TrustStore};
+use pillion_trace_context::http_client;
+use rustls::ClientConfig;
 
 use super::CertificateError;
 
-/// What a TLS session is begun with.
+/// The configuration of a client's TLS sessions.
 #[derive(Clone)]
-pub(crate) struct TlsSettings(pub(crate) Arc<ClientConfig>);
+pub(crate) struct TlsSettings(Arc<ReloadingClientConfig>);
 
 impl TlsSettings {
     /// Reads the stores. Without `authorities` the system's CA certificates are trusted.
@@ -22,94 +20,36 @@ impl TlsSettings {
     /// # Errors
     /// [`CertificateError`].
     pub(crate) fn new(
-        authorities: Option<&TrustStore>,
-        identity: Option<&KeyStore>,
-        verifies_host_name: bool,
+        authorities: Option<TrustStore>,
+        key_store: Option<KeyStore>,
+        checks_host_name: bool,
     ) -> Result<Self, CertificateError> {
-        let provider = Arc::new(ring::default_provider());
-        let roots = Arc::new(roots(authorities)?);
-        let versions = ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions();
-        let key = "ssl.ca.location";
-        let unusable = |error: &dyn fmt::Display| CertificateError::Unusable { key, reason: error.to_string() };
-        let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider.clone())
-            .build()
-            .map_err(|error| unusable(&error))?;
-        let builder = versions.map_err(|error| unusable(&error))?.dangerous();
-        let builder = if verifies_host_name {
-            builder.with_custom_certificate_verifier(verifier)
-        } else {
-            builder.with_custom_certificate_verifier(Arc::new(AnyHostName { verifier, provider }))
-        };
-        let config = match identity {
-            None => builder.with_no_client_auth(),
-            Some(store) => builder.with_client_cert_resolver(store.load()?.resolver()),
-        };
-        Ok(Self(Arc::new(config)))
+        let system = || Trust::of_system(http_client::system_roots()).map(TrustSource::Fixed);
+        let trust =
+            authorities.map(TrustSource::Store).or_else(system).ok_or(CertificateError::NoSystemCertificates)?;
+        let settings = ClientSettings { trust, key_store, checks_host_name, protocols: Protocols::default() };
+        Ok(Self(Arc::new(ReloadingClientConfig::load(settings)?)))
+    }
+
+    /// The configuration that was loaded last.
+    pub(crate) fn current(&self) -> Arc<ClientConfig> {
+        self.0.current()
+    }
+
+    /// The configuration for a new connection, with renewed files if they are complete and valid.
+    pub(crate) async fn renewed(&self) -> Arc<ClientConfig> {
+        let config = Arc::clone(&self.0);
+        match tokio::task::spawn_blocking(move || config.reload_if_changed()).await {
+            Ok(Ok(true)) => tracing::info!("reloaded the client's TLS certificates"),
+            Ok(Err(error)) => tracing::warn!("{error}. The previous certificates stay in use"),
+            Ok(Ok(false)) | Err(_) => {}
+        }
+        self.current()
     }
 }
 
 impl fmt::Debug for TlsSettings {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("TlsSettings")
-    }
-}
-
-fn roots(authorities: Option<&TrustStore>) -> Result<RootCertStore, CertificateError> {
-    if let Some(store) = authorities {
-        return Ok(store.load()?);
-    }
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    if roots.is_empty() { Err(CertificateError::NoSystemCertificates) } else { Ok(roots) }
-}
-
-/// Verifies everything about a certificate but the host it is for (`ssl.endpoint.identification.algorithm=none`).
-#[derive(Debug)]
-struct AnyHostName {
-    verifier: Arc<WebPkiServerVerifier>,
-    provider: Arc<CryptoProvider>,
-}
-
-impl ServerCertVerifier for AnyHostName {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        use rustls::CertificateError::{NotValidForName, NotValidForNameContext};
-        // The chain is verified before the name is, so this error says that the chain is good.
-        match self.verifier.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now) {
-            Err(rustls::Error::InvalidCertificate(NotValidForName | NotValidForNameContext { .. })) => {
-                Ok(ServerCertVerified::assertion())
-            }
-            verified => verified,
-        }
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        rustls::crypto::verify_tls12_signature(message, certificate, signature, algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        rustls::crypto::verify_tls13_signature(message, certificate, signature, algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::authenticating::{config, refusal};
 use crate::guarded_broker::{GuardedBroker, PASSWORD, Rules, USER};
-use pillion_client::{Client, ClientConfig, ClientError};
+use pillion_client::{Client, ClientConfig, ClientError, NewTopic, ProducerConfig, ProducerRecord};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair};
 use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::PrivateKeyDer;
@@ -86,7 +86,7 @@ async fn unknown_authority_is_refused_at_once() {
         GuardedBroker::start(Rules { tls: Authority::new().server("127.0.0.1", false), ..Rules::default() }).await;
     let other = Authority::new().pem();
     let (text, error) = refusal(config(&broker, &[("security.protocol", "SSL"), ("ssl.ca.pem", &other)])).await;
-    assert!(text.contains("ssl.ca.location"), "{text}");
+    assert!(text.contains("ssl.ca.location") && !text.contains("BadSignature"), "{text}");
     assert!(error.needs_other_settings());
 }
 
@@ -97,7 +97,7 @@ async fn certificate_for_another_host_is_refused_unless_allowed() {
     let pem = authority.pem();
     let settings = [("security.protocol", "SSL"), ("ssl.ca.pem", pem.as_str())];
     let (text, _) = refusal(config(&broker, &settings)).await;
-    assert!(text.contains("another host") && text.contains("elsewhere"), "{text}");
+    assert!(text.contains("another host") && text.contains("it lists elsewhere"), "{text}");
     let lenient = [settings[0], settings[1], ("ssl.endpoint.identification.algorithm", "none")];
     connects(config(&broker, &lenient)).await;
     // Whose certificate it is counts all the same.
@@ -120,6 +120,50 @@ async fn client_shows_its_certificate_where_one_is_wanted() {
     assert!(text.contains("ssl.certificate.location"), "{text}");
     let path = path.to_str().unwrap();
     connects(config(&broker, &[settings[0], settings[1], ("ssl.keystore.location", path)])).await;
+}
+
+/// Both sides have what `openssl req -x509` writes: a self-signed CA certificate, here with only a common name.
+#[tokio::test]
+async fn renewed_self_signed_certificates_are_used_for_new_connections() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = |name: &str| directory.path().join(name).display().to_string();
+    let renew = |name: &str| {
+        let (key, mut params) = (KeyPair::generate().unwrap(), CertificateParams::default());
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        params.distinguished_name.push(rcgen::DnType::CommonName, name);
+        std::fs::write(path(name), params.self_signed(&key).unwrap().pem() + &key.serialize_pem()).unwrap();
+    };
+    ["localhost", "relay"].into_iter().for_each(renew);
+    let mut settings = pillion_broker::BrokerConfig::new(path("data"), "127.0.0.1:0");
+    (settings.listeners[0].name, settings.listeners[0].advertised) = ("SSL".to_owned(), Some("localhost".to_owned()));
+    for (key, value) in [
+        ("log.min.free.bytes", "0"),
+        ("ssl.client.auth", "required"),
+        ("ssl.keystore.location", &path("localhost")),
+        ("ssl.truststore.location", &path("relay")),
+    ] {
+        settings.set(key, value).unwrap();
+    }
+    let broker = pillion_broker::Broker::start(settings.clone()).await.unwrap();
+    let bootstrap_servers = vec![format!("localhost:{}", broker.address().port())];
+    let mut config = ClientConfig { bootstrap_servers, ..ClientConfig::default() };
+    for (key, value) in [
+        ("security.protocol", "SSL"),
+        ("ssl.ca.location", &path("localhost")),
+        ("ssl.keystore.location", &path("relay")),
+    ] {
+        config.security.set(key, value).unwrap();
+    }
+    let client = Client::connect(config).await.unwrap();
+    client.admin().create_topics(vec![NewTopic::new("orders")], Duration::from_secs(30)).await.unwrap();
+
+    ["localhost", "relay"].into_iter().for_each(renew);
+    broker.reload(settings).await.unwrap();
+    // A producer has its own connections.
+    let record = ProducerRecord { topic: "orders".into(), ..ProducerRecord::default() };
+    client.producer(ProducerConfig::default()).send(record).await.unwrap().await.unwrap();
+    client.shutdown().await;
+    broker.shutdown().await.unwrap();
 }
 
 #[test]

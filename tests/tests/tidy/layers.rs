@@ -32,7 +32,7 @@ const LAYERS: [Layer; 16] = [
     },
     Layer {
         folder: "cdc",
-        may: &["pillion-client", "pillion-settings", "pillion-trace-context"],
+        may: &["pillion-client", "pillion-settings", "pillion-tls", "pillion-trace-context"],
         never: &["pillion-broker"],
     },
     Layer {

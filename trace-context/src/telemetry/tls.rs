@@ -70,6 +70,6 @@ fn unreadable(path: &Path, error: pem::Error) -> TelemetryError {
 }
 
 fn unusable(path: &Path, error: rustls::Error) -> TelemetryError {
-    let source = std::io::Error::new(std::io::ErrorKind::InvalidData, error);
+    let source = std::io::Error::new(std::io::ErrorKind::InvalidData, crate::tls_failure::TlsFailure(error));
     TelemetryError::Certificate { path: path.to_owned(), source }
 }

@@ -11,6 +11,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use pillion_trace_context::internal::TlsFailure;
 use pillion_wire::ApiMessage;
 use pillion_wire::messages::{ApiVersionsRequest, FetchRequest, HeartbeatRequest, MetadataRequest, ProduceRequest};
 use tokio::time::{Instant, sleep_until};
@@ -101,7 +102,7 @@ impl Connection {
 
     /// Serves the connection until either end closes it or `stop` is cancelled.
     pub(crate) async fn run(mut self, stop: CancellationToken) {
-        if let Err(error) = self.serve(&stop).await {
+        if let Err(error) = self.serve(&stop).await.map_err(TlsFailure::explain) {
             tracing::debug!(peer = %self.session.peer, %error, "connection ended");
         }
         if stop.is_cancelled() {

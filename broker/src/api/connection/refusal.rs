@@ -2,6 +2,8 @@
 
 use std::io;
 
+use pillion_trace_context::internal::TlsFailure;
+
 use crate::api::dispatch::RequestResources;
 use crate::api::network::session::Session;
 use crate::state::BrokerState;
@@ -17,7 +19,7 @@ pub(super) enum Refusal {
 impl From<io::Error> for Refusal {
     fn from(error: io::Error) -> Self {
         match error.kind() {
-            io::ErrorKind::InvalidData => Self::Failed(format!("TLS: {error}")),
+            io::ErrorKind::InvalidData => Self::Failed(format!("TLS: {}", TlsFailure::explain(error))),
             _ => Self::Closed,
         }
     }

@@ -1,7 +1,7 @@
 //! Framing, authentication and TLS.
 
+use pillion_tls::internal::{ClientSettings, ReloadingClientConfig, Trust, TrustSource};
 use rustls::pki_types::PrivateKeyDer;
-use rustls::{ClientConfig, RootCertStore};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -22,15 +22,15 @@ async fn refusal(endpoint: Endpoint) -> PeerError {
 }
 
 /// A server with a new self-signed certificate for `host`, and a client that trusts it.
-fn tls(host: &str) -> (Option<Arc<ServerConfig>>, Option<Arc<ClientConfig>>) {
+fn tls(host: &str) -> (Option<Arc<ServerConfig>>, Option<Arc<ReloadingClientConfig>>) {
     let certified = rcgen::generate_simple_self_signed([host.to_owned()]).unwrap();
     let (certificate, key) = (certified.cert.der().clone(), certified.signing_key.serialize_der());
-    let (protocols, mut roots) = (pillion_tls::Protocols::default(), RootCertStore::empty());
-    roots.add(certificate.clone()).unwrap();
+    let protocols = pillion_tls::Protocols::default();
+    let trust = TrustSource::Fixed(Trust::of_certificates(vec![certificate.clone()]).unwrap());
     let server = protocols.builder(ServerConfig::builder_with_provider).unwrap().with_no_client_auth();
     let server = server.with_single_cert(vec![certificate], PrivateKeyDer::Pkcs8(key.into())).unwrap();
-    let client = protocols.builder(ClientConfig::builder_with_provider).unwrap();
-    (Some(Arc::new(server)), Some(Arc::new(client.with_root_certificates(roots).with_no_client_auth())))
+    let client = ClientSettings { trust, key_store: None, checks_host_name: true, protocols };
+    (Some(Arc::new(server)), Some(Arc::new(ReloadingClientConfig::load(client).unwrap())))
 }
 
 #[tokio::test]

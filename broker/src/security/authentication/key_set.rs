@@ -6,8 +6,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
-use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey};
 use parking_lot::RwLock;
 use pillion_trace_context::http_client;
 use serde::Deserialize;
@@ -15,6 +13,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::error::read_file;
+use super::signature::Key;
 
 const BYTES_MAX: usize = 256 << 10;
 const DOWNLOAD_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,7 +26,7 @@ pub(crate) struct PublicKey {
     id: Option<String>,
     /// The name of the only algorithm that the key may be used with.
     algorithm: Option<String>,
-    key: DecodingKey,
+    key: Key,
 }
 
 /// Parses a key set. Symmetric keys, encryption keys and keys of unknown types are skipped.
@@ -37,12 +36,10 @@ pub(crate) fn parse(json: &[u8]) -> Result<Vec<PublicKey>, String> {
         keys: Vec<serde_json::Value>,
     }
     let document: Document = serde_json::from_slice(json).map_err(|_| "the content is not a JSON Web Key Set")?;
-    let public_key = |value: serde_json::Value| {
-        let algorithm = value.get("alg").and_then(|name| name.as_str()).map(str::to_owned);
-        let jwk: Jwk = serde_json::from_value(value).ok()?;
-        let key = DecodingKey::from_jwk(&jwk).ok().filter(|key| key.family() != AlgorithmFamily::Hmac)?;
-        let is_for_signatures = jwk.common.public_key_use.is_none_or(|purpose| purpose == PublicKeyUse::Signature);
-        is_for_signatures.then_some(PublicKey { id: jwk.common.key_id, algorithm, key })
+    let public_key = |jwk: serde_json::Value| {
+        let text = |name: &str| jwk[name].as_str().map(str::to_owned);
+        let key = Key::of_jwk(&jwk).filter(|_| jwk["use"].is_null() || jwk["use"] == "sig")?;
+        Some(PublicKey { id: text("kid"), algorithm: text("alg"), key })
     };
     let keys: Vec<_> = document.keys.into_iter().filter_map(public_key).collect();
     if keys.is_empty() { Err("the key set has no RSA, EC or Ed25519 key for signatures".to_owned()) } else { Ok(keys) }
@@ -86,7 +83,7 @@ impl KeySet {
     }
 
     /// The keys that may verify a token. If there are none, the provider may have a new key, so the set is refreshed.
-    pub(super) async fn candidates(&self, id: Option<&str>, algorithm: Algorithm) -> Vec<DecodingKey> {
+    pub(super) async fn candidates(&self, id: Option<&str>, algorithm: &str) -> Vec<Key> {
         let found = self.find(id, algorithm);
         if !found.is_empty() {
             return found;
@@ -102,12 +99,12 @@ impl KeySet {
         self.find(id, algorithm)
     }
 
-    fn find(&self, id: Option<&str>, algorithm: Algorithm) -> Vec<DecodingKey> {
+    fn find(&self, id: Option<&str>, algorithm: &str) -> Vec<Key> {
         let keys = Arc::clone(&self.keys.read());
         let fits = |key: &&PublicKey| {
             (id.is_none() || key.id.as_deref() == id)
-                && key.key.family() == algorithm.family()
-                && key.algorithm.as_ref().is_none_or(|name| name.parse().ok() == Some(algorithm))
+                && key.key.supports(algorithm)
+                && key.algorithm.as_ref().is_none_or(|name| name == algorithm)
         };
         keys.iter().filter(fits).take(CANDIDATES_MAX).map(|key| key.key.clone()).collect()
     }

@@ -2,24 +2,19 @@
 
 use std::time::Duration;
 
-use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::{Algorithm, AlgorithmFamily, Validation};
+use pillion_tls::internal::{Trust, Verifier};
 use pillion_tls::{Protocols, Source, TrustStore};
 use pillion_trace_context::http_client;
 use rustls::ClientConfig;
-use serde_json::{Map, Value};
 
+use super::SecurityConfigError;
 use super::jaas::LoginModule;
 use super::key_set::{KeySet, Location};
-use super::{SecurityConfigError, signature};
+use super::token::{Expectations, Token};
 use crate::clock::now_ms;
 use crate::config::authentication::ScopedSettings;
 
 const URL_KEY: &str = "sasl.oauthbearer.jwks.endpoint.url";
-/// `jsonwebtoken` subtracts the skew from the current time without a check.
-const SKEW_SECONDS_MAX: u64 = 365 * 24 * 3600;
-/// The longest user name in a token.
-const NAME_BYTES_MAX: usize = 1_024;
 
 /// The authorization id, which may be empty, and the token of the client's first message. Extensions are ignored.
 pub(crate) fn parse(message: &[u8]) -> Option<(String, &str)> {
@@ -36,9 +31,7 @@ pub(crate) fn parse(message: &[u8]) -> Option<(String, &str)> {
 /// Validates the tokens of one listener.
 pub(super) struct TokenValidator {
     pub(super) keys: KeySet,
-    /// Without algorithms: each token's own is added once a key for it is found.
-    validation: Validation,
-    name_claim: String,
+    expectations: Expectations,
 }
 
 impl TokenValidator {
@@ -52,19 +45,13 @@ impl TokenValidator {
                 unsigned tokens, is not supported; set this key to the identity provider's JWKS";
             return Err(SecurityConfigError::new(URL_KEY, problem));
         };
-        let mut validation = Validation::new(Algorithm::RS256);
-        validation.leeway = settings.number("sasl.oauthbearer.clock.skew.seconds").min(SKEW_SECONDS_MAX);
-        validation.validate_nbf = true;
-        validation.validate_aud = false;
-        if let Some(issuer) = expected(settings, "issuer")? {
-            validation.set_issuer(&[issuer]);
-            validation.required_spec_claims.insert("iss".to_owned());
-        }
-        if expected(settings, "audience")?.is_some() {
-            validation.set_audience(&settings.list("sasl.oauthbearer.expected.audience"));
-            validation.required_spec_claims.insert("aud".to_owned());
-            validation.validate_aud = true;
-        }
+        let audiences = || settings.list("sasl.oauthbearer.expected.audience").into_iter().map(str::to_owned).collect();
+        let expectations = Expectations {
+            issuer: expected(settings, "issuer")?.map(str::to_owned),
+            audiences: expected(settings, "audience")?.map(|_| audiences()),
+            skew_seconds: settings.number("sasl.oauthbearer.clock.skew.seconds"),
+            name_claim: settings.get("sasl.oauthbearer.sub.claim.name").unwrap_or_default().to_owned(),
+        };
         let refresh_interval = Duration::from_millis(settings.number("sasl.oauthbearer.jwks.endpoint.refresh.ms"));
         let location = match url.split_once(':') {
             Some(("file", path)) => Location::File(path.strip_prefix("//").unwrap_or(path).into()),
@@ -73,39 +60,14 @@ impl TokenValidator {
             _ => return Err(SecurityConfigError::new(key, "expected an https://, http:// or file:// URL")),
         };
         let keys = KeySet::open(key, location).map_err(|problem| SecurityConfigError::new(key, problem))?;
-        signature::install();
-        let name_claim = settings.get("sasl.oauthbearer.sub.claim.name").unwrap_or_default().to_owned();
-        Ok(Self { keys, validation, name_claim })
+        Ok(Self { keys, expectations })
     }
 
     /// The token's user and its remaining lifetime. An error does not quote the token.
     pub(super) async fn validate(&self, token: &str) -> Result<(String, Duration), String> {
-        let header = jsonwebtoken::decode_header(token).map_err(|_| "the token is not a signed JWT")?;
-        if header.alg.family() == AlgorithmFamily::Hmac {
-            return Err("the token is signed with a shared secret instead of a private key".to_owned());
-        }
-        let validation = Validation { algorithms: vec![header.alg], ..self.validation.clone() };
-        for key in self.keys.candidates(header.kid.as_deref(), header.alg).await {
-            match jsonwebtoken::decode::<Map<String, Value>>(token, &key, &validation) {
-                Ok(decoded) => return self.identify(&decoded.claims),
-                Err(error) if *error.kind() == ErrorKind::InvalidSignature => {}
-                Err(error) => return Err(describe(error.kind())),
-            }
-        }
-        Err("no key of the key set verifies the token's signature".to_owned())
-    }
-
-    fn identify(&self, claims: &Map<String, Value>) -> Result<(String, Duration), String> {
-        let name = claims.get(&self.name_claim).and_then(Value::as_str).map(str::trim);
-        let name = name.filter(|name| (1..=NAME_BYTES_MAX).contains(&name.len()));
-        let name = name.ok_or_else(|| format!("the token has no user name in its {} claim", self.name_claim))?;
-        let expires_ms = claims.get("exp").and_then(Value::as_f64).map_or(0, |seconds| (seconds * 1000.0) as i64);
-        let remaining_ms = match expires_ms.saturating_sub(now_ms()) {
-            // The token was accepted within the clock skew, and is valid for the rest of it.
-            overdue @ ..=0 => overdue.saturating_add_unsigned(self.validation.leeway * 1000),
-            remaining => remaining,
-        };
-        Ok((name.to_owned(), Duration::from_millis(remaining_ms.max(1).unsigned_abs())))
+        let token = Token::parse(token)?;
+        let keys = self.keys.candidates(token.header.kid.as_deref(), &token.header.alg).await;
+        self.expectations.check(&token.verify(&keys)?, now_ms())
     }
 }
 
@@ -126,25 +88,13 @@ fn tls(key: &str, module: Option<&LoginModule>) -> Result<Box<ClientConfig>, Sec
     let option = |name| module?.option(name);
     let file = option("ssl.truststore.location").map(|path| Source::file("sasl.jaas.config", path));
     let text = option("ssl.truststore.certificates").map(|text| Source::inline("sasl.jaas.config", text));
-    let roots = match file.or(text) {
-        Some(source) => TrustStore::new(source).with_password(option("ssl.truststore.password")).load()?,
-        None => http_client::system_roots(),
+    let trust = match file.or(text) {
+        Some(source) => Trust::load(&TrustStore::new(source).with_password(option("ssl.truststore.password")))?,
+        None => Trust::of_system(http_client::system_roots()).ok_or_else(|| {
+            let problem = "the system has no CA certificates; add the option ssl.truststore.location to the JAAS line";
+            SecurityConfigError::new(key, problem)
+        })?,
     };
-    if roots.is_empty() {
-        let problem = "the system has no CA certificates; add the option ssl.truststore.location to the JAAS line";
-        return Err(SecurityConfigError::new(key, problem));
-    }
     let builder = Protocols::default().builder(ClientConfig::builder_with_provider)?;
-    Ok(Box::new(builder.with_root_certificates(roots).with_no_client_auth()))
-}
-
-fn describe(error: &ErrorKind) -> String {
-    match error {
-        ErrorKind::ExpiredSignature => "the token has expired".to_owned(),
-        ErrorKind::ImmatureSignature => "the token is not valid yet".to_owned(),
-        ErrorKind::InvalidIssuer => "the token's issuer is not sasl.oauthbearer.expected.issuer".to_owned(),
-        ErrorKind::InvalidAudience => "the token's audience is not in sasl.oauthbearer.expected.audience".to_owned(),
-        ErrorKind::MissingRequiredClaim(claim) => format!("the token has no valid {claim} claim"),
-        _ => "the token is malformed".to_owned(),
-    }
+    Ok(Box::new(Verifier::new(trust, true).install(builder).with_no_client_auth()))
 }

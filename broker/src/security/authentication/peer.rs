@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use pillion_tls::{ClientAuth, Protocols, ReloadingServerConfig};
-use rustls::ClientConfig;
+use pillion_tls::internal::{ClientSettings, ReloadingClientConfig, TrustSource};
+use pillion_tls::{ClientAuth, Protocols, ReloadingServerConfig, TlsError};
 
 use super::SecurityConfigError;
 use super::listener::{TlsSettings, key_store, trust_store};
@@ -13,7 +13,7 @@ use crate::config::cluster::PEER_LISTENER;
 /// Both sides of a member's TLS connections.
 pub(crate) struct PeerTls {
     pub(crate) server: ReloadingServerConfig,
-    pub(crate) client: Arc<ClientConfig>,
+    pub(crate) client: Arc<ReloadingClientConfig>,
 }
 
 impl PeerTls {
@@ -26,16 +26,24 @@ impl PeerTls {
     }
 
     /// The connecting side alone, which needs no key store. Blocks.
-    pub(crate) fn load_client(config: &BrokerConfig) -> Result<Option<Arc<ClientConfig>>, SecurityConfigError> {
+    pub(crate) fn load_client(
+        config: &BrokerConfig,
+    ) -> Result<Option<Arc<ReloadingClientConfig>>, SecurityConfigError> {
         if !config.cluster.uses_tls {
             return Ok(None);
         }
         let settings = config.authentication.of_listener(PEER_LISTENER);
-        let roots = trust_store(&settings)?.ok_or_else(|| missing("ssl.truststore.location"))?.load()?;
+        let trust = TrustSource::Store(trust_store(&settings)?.ok_or_else(|| missing("ssl.truststore.location"))?);
         let text = |name| settings.get(name).unwrap_or_default();
         let protocols = Protocols::parse(text("ssl.enabled.protocols"), text("ssl.cipher.suites"))?;
-        let builder = protocols.builder(ClientConfig::builder_with_provider)?;
-        Ok(Some(Arc::new(builder.with_root_certificates(roots).with_no_client_auth())))
+        let settings = ClientSettings { trust, key_store: None, checks_host_name: true, protocols };
+        Ok(Some(Arc::new(ReloadingClientConfig::load(settings)?)))
+    }
+
+    /// Reads the key store and the trust store again, and returns whether either has changed. Blocks.
+    pub(crate) fn reload_if_changed(&self) -> Result<bool, TlsError> {
+        let (server, client) = (self.server.reload_if_changed(), self.client.reload_if_changed());
+        Ok(server? | client?)
     }
 }
 

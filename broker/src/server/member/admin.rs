@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::ClientConfig;
+use pillion_tls::internal::ReloadingClientConfig;
 use serde::de::DeserializeOwned;
 use tokio::task::JoinSet;
 
@@ -27,7 +27,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 pub struct ReplicaSetAdmin {
     row: Arc<Row>,
     credentials: Credentials,
-    tls: Option<Arc<ClientConfig>>,
+    tls: Option<Arc<ReloadingClientConfig>>,
     ticket: u64,
     /// The reason that the ticket is not in the database.
     ticket_failure: Option<ArbiterError>,

@@ -313,13 +313,13 @@ impl Shared {
         }
     }
 
-    /// Reads the peer listener's key store again, if it has changed.
+    /// Reads the peer listener's stores again, if they have changed.
     pub(super) async fn reload_certificate(self: &Arc<Self>) {
         if self.tls.is_none() {
             return;
         }
         let shared = Arc::clone(self);
-        match tokio::task::spawn_blocking(move || shared.tls.as_ref().map(|tls| tls.server.reload_if_changed())).await {
+        match tokio::task::spawn_blocking(move || shared.tls.as_ref().map(PeerTls::reload_if_changed)).await {
             Ok(Some(Ok(true))) => tracing::info!("reloaded the cluster listener's TLS certificate"),
             Ok(Some(Err(error))) => tracing::warn!("{error}. The cluster listener keeps its previous certificate"),
             _ => {}

@@ -7,6 +7,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use parking_lot::Mutex;
+use pillion_wire::messages::DescribeConfigsRequest;
+use pillion_wire::messages::describe_configs::DescribeConfigsResource;
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
 use serde_json::{Value, json};
@@ -46,12 +48,12 @@ impl Signer {
 }
 
 fn now() -> u64 {
-    jsonwebtoken::get_current_timestamp()
+    std::time::UNIX_EPOCH.elapsed().expect("it is later").as_secs()
 }
 
 /// A header, and valid claims with `changes`. A null removes its claim.
 fn unsigned(algorithm: &str, key_id: &str, changes: &Value) -> String {
-    let valid = json!({"sub": "alice", "iss": "issuer", "aud": ["kafka"], "exp": now() + 600});
+    let valid = json!({"sub": "alice", "iss": "issuer", "aud": ["kafka"], "iat": now(), "exp": now() + 600});
     let mut claims: serde_json::Map<_, _> = [&valid, changes]
         .into_iter()
         .filter_map(Value::as_object)
@@ -82,19 +84,20 @@ fn log_in(broker: &TestBroker, authorization_id: &str, jwt: &str) -> Option<i64>
 #[test]
 fn only_a_signed_current_token_for_this_broker_is_accepted() {
     let (signer, directory, nothing) = (Signer::new("one"), tempfile::tempdir().unwrap(), json!({}));
-    let rsa: Value = serde_json::from_str(include_str!("../../fixtures/rsa-tokens.json")).unwrap();
     let symmetric = json!({"kty": "oct", "kid": "shared", "k": URL_SAFE_NO_PAD.encode("secret")});
-    let keys = json!({"keys": [{"kty": "future"}, symmetric, signer.jwk(), rsa["keys"][0]]});
+    let keys = json!({"keys": [{"kty": "future"}, symmetric, signer.jwk()]});
     let broker =
         broker_with(&OAUTH, &[(URL, &format!("file://{}", file(directory.path(), "jwks", &keys.to_string())))]);
     let valid = signer.sign("ES256", &nothing);
     assert!(log_in(&broker, "a=alice", &valid).is_some_and(|lifetime| (1..=600_000).contains(&lifetime)));
     assert!(log_in(&broker, "", &signer.sign("ES256", &json!({"padding": "x".repeat(20_000), "exp": 1e19}))).is_some());
-    assert!(rsa["tokens"].as_array().unwrap().iter().all(|jwt| log_in(&broker, "", jwt.as_str().unwrap()).is_some()));
     assert!(log_in(&broker, "a=admin", &valid).is_none());
     let changes = [
         json!({"exp": now() - 100}),
         json!({"exp": null}),
+        json!({"iat": null}),
+        json!({"nbf": "soon"}),
+        json!({"aud": ["another"]}),
         json!({"nbf": now() + 300}),
         json!({"iss": "another"}),
         json!({"iss": null}),
@@ -122,6 +125,30 @@ fn only_a_signed_current_token_for_this_broker_is_accepted() {
     ] {
         assert!(log_in(&broker, "", &forged).is_none(), "{forged}");
     }
+}
+
+/// The tokens were signed by PyJWT, and `make differential` sends them to Kafka too.
+#[test]
+fn each_algorithm_is_verified_and_each_of_kafkas_claims_is_required() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/tokens.json");
+    let tokens: Value = serde_json::from_slice(&std::fs::read(path).unwrap()).unwrap();
+    let broker = broker_with(&OAUTH, &[(URL, &format!("file://{path}"))]);
+    for outcome in ["accepted", "refused"] {
+        for (name, jwt) in tokens[outcome].as_object().unwrap() {
+            assert_eq!(log_in(&broker, "", jwt.as_str().unwrap()).is_some(), outcome == "accepted", "{name}");
+        }
+    }
+}
+
+#[test]
+fn a_key_in_the_url_of_the_key_set_is_not_described() {
+    let (authority, signer) = (Authority::new(), Signer::new("one"));
+    let (url, _) = provider(&authority, Arc::new(Mutex::new(json!({"keys": [signer.jwk()]}))));
+    let broker = TestBroker::fresh(&[(URL, &format!("{}?code=hunter2", url.replace("//", "//me:hunter2@")))]);
+    let resource = DescribeConfigsResource { resource_type: 4, resource_name: "1".into(), configuration_keys: None };
+    let request = DescribeConfigsRequest { resources: vec![resource], include_synonyms: true, ..Default::default() };
+    let described = format!("{:?}", broker.client().call(&request, 4));
+    assert!(described.contains("/keys?***") && !described.contains("hunter2"), "{described}");
 }
 
 /// Serves a key set over HTTPS, and returns its URL and the count of downloads.

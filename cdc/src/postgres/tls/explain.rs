@@ -2,6 +2,7 @@
 
 use std::error::Error;
 
+use pillion_trace_context::internal::TlsFailure;
 use rustls::CertificateError;
 
 use super::{TlsMode, TlsSettings};
@@ -10,19 +11,7 @@ use super::{TlsMode, TlsSettings};
 ///
 /// None of these passes by itself: somebody must change an option, a file or the server.
 pub(crate) fn explain(error: &(dyn Error + 'static), settings: &TlsSettings, host: &str) -> Option<String> {
-    let mut next = Some(error);
-    while let Some(cause) = next {
-        if let Some(tls) = cause.downcast_ref::<rustls::Error>() {
-            return Some(of_rustls(tls, settings, host));
-        }
-        // An I/O error hands on what it wraps only through `get_ref`.
-        let wrapped = cause.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
-        if let Some(tls) = wrapped.and_then(|wrapped| wrapped.downcast_ref::<rustls::Error>()) {
-            return Some(of_rustls(tls, settings, host));
-        }
-        next = cause.source();
-    }
-    None
+    TlsFailure::find(error).map(|failure| of_rustls(&failure, settings, host))
 }
 
 /// The server has no TLS, and it is asked for.
@@ -33,19 +22,19 @@ pub(crate) fn no_tls(mode: TlsMode) -> String {
     )
 }
 
-fn of_rustls(error: &rustls::Error, settings: &TlsSettings, host: &str) -> String {
-    match error {
-        rustls::Error::InvalidCertificate(certificate) => of_certificate(certificate, settings, host),
-        rustls::Error::AlertReceived(alert) => format!(
-            "the server aborted the TLS handshake ({alert:?}). If it requires a client certificate, set sslcert and sslkey to one signed by a CA in its ssl_ca_file"
+fn of_rustls(failure: &TlsFailure, settings: &TlsSettings, host: &str) -> String {
+    match &failure.0 {
+        rustls::Error::InvalidCertificate(certificate) => of_certificate(certificate, failure, settings, host),
+        rustls::Error::AlertReceived(_) => format!(
+            "the server aborted the TLS handshake ({failure}). If it requires a client certificate, set sslcert and sslkey to one signed by a CA in its ssl_ca_file"
         ),
-        other => format!("TLS failed: {other}"),
+        _ => format!("TLS failed: {failure}"),
     }
 }
 
-fn of_certificate(error: &CertificateError, settings: &TlsSettings, host: &str) -> String {
+fn of_certificate(error: &CertificateError, failure: &TlsFailure, settings: &TlsSettings, host: &str) -> String {
     match error {
-        CertificateError::UnknownIssuer => format!(
+        _ if failure.is_untrusted() => format!(
             "the server's certificate is not signed by any CA in {}. Set sslrootcert to the right CA certificate file (managed databases offer it for download), or use sslrootcert=system for a public CA",
             settings.roots_name()
         ),
@@ -54,7 +43,7 @@ fn of_certificate(error: &CertificateError, settings: &TlsSettings, host: &str) 
         ),
         CertificateError::NotValidForNameContext { presented, .. } => {
             let names = match presented.len() {
-                0 => "no host name (it needs a subjectAltName; the common name is ignored)".to_owned(),
+                0 => "no host name (it needs a subjectAltName)".to_owned(),
                 _ => presented.iter().take(5).cloned().collect::<Vec<_>>().join(", "),
             };
             format!(
@@ -67,8 +56,6 @@ fn of_certificate(error: &CertificateError, settings: &TlsSettings, host: &str) 
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
             "the server's certificate is not valid yet. Check this machine's clock".to_owned()
         }
-        other => format!(
-            "the server's certificate cannot be trusted ({other}). Reissue it as an X.509 version 3 leaf certificate signed by a CA; a self-signed certificate is not accepted"
-        ),
+        _ => format!("TLS failed: {failure}"),
     }
 }

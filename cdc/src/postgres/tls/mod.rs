@@ -6,17 +6,17 @@
 mod binding;
 mod explain;
 mod settings;
-mod verifier;
 
 pub(crate) use binding::end_point;
 pub(crate) use explain::{explain, no_tls};
 pub(crate) use settings::{ChannelBinding, SettingsError, TlsMode, TlsSettings};
 
 use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
-use rustls::crypto::{CryptoProvider, ring};
+use pillion_tls::internal::{Trust, Verifier, identity};
+use rustls::crypto::ring;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
@@ -52,7 +52,10 @@ pub(crate) enum TlsError {
         "sslrootcert=system is set, but this system has no CA certificates ({0}). Install ca-certificates, or set sslrootcert to a file"
     )]
     System(String),
-    /// A certificate and a key that do not belong together, and the like.
+    /// The client's key is not supported, or belongs to another certificate.
+    #[error("the certificate in sslcert and the key in sslkey cannot be used together: {0}")]
+    Identity(pillion_tls::ErrorKind),
+    /// The protocol versions cannot be enabled.
     #[error("{context}")]
     Rustls {
         /// What was being done.
@@ -72,50 +75,36 @@ impl TlsSettings {
     }
 
     fn config_with_certificates(&self) -> Result<ClientConfig, TlsError> {
-        let provider = Arc::new(ring::default_provider());
-        let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+        let builder = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_protocol_versions(&self.protocol_versions())
             .map_err(|source| TlsError::Rustls { context: "TLS cannot be set up", source })?;
-        let verifier = self.verifier(provider)?;
-        let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
+        let builder = self.verifier()?.install(builder);
         let Some((certificate, key)) = self.client_certificate() else { return Ok(builder.with_no_client_auth()) };
         let chain = certificates("sslcert", &certificate)?;
         let key = read_pem(&key, PrivateKeyDer::from_pem_slice)
             .map_err(|error| file("sslkey", &key, format!("{error}; expected an unencrypted private key in PEM")))?;
-        builder.with_client_auth_cert(chain, key).map_err(|source| TlsError::Rustls {
-            context: "the certificate in sslcert and the key in sslkey cannot be used together",
-            source,
-        })
+        Ok(builder.with_client_cert_resolver(identity(chain, &key).map_err(TlsError::Identity)?.resolver()))
     }
 
-    fn verifier(&self, provider: Arc<CryptoProvider>) -> Result<Arc<verifier::Verifier>, TlsError> {
+    fn verifier(&self) -> Result<Verifier, TlsError> {
         let mode = self.effective_mode();
         if !mode.checks_authority() {
-            return Ok(Arc::new(verifier::Verifier::none(provider)));
+            return Ok(Verifier::accepting_any_certificate());
         }
-        let mut roots = RootCertStore::empty();
-        match self.roots() {
+        let trust = match self.roots() {
             Roots::System => {
-                let found = rustls_native_certs::load_native_certs();
-                let (added, _) = roots.add_parsable_certificates(found.certs);
-                if added == 0 {
-                    let reasons: Vec<String> = found.errors.iter().map(ToString::to_string).collect();
-                    return Err(TlsError::System(reasons.join("; ")));
-                }
+                let (found, mut roots) = (rustls_native_certs::load_native_certs(), RootCertStore::empty());
+                roots.add_parsable_certificates(found.certs);
+                let reasons: Vec<String> = found.errors.iter().map(ToString::to_string).collect();
+                Trust::of_system(roots).ok_or_else(|| TlsError::System(reasons.join("; ")))?
             }
-            Roots::File(path) => {
-                let (added, _) = roots.add_parsable_certificates(certificates("sslrootcert", &path)?);
-                if added == 0 {
-                    return Err(file("sslrootcert", &path, "the file contains no usable certificate".to_owned()));
-                }
-            }
+            Roots::File(path) => Trust::of_certificates(certificates("sslrootcert", &path)?)
+                .map_err(|problem| file("sslrootcert", &path, problem.to_string()))?,
             Roots::Missing(expected) => {
                 return Err(TlsError::NoRoots { mode: mode.name(), expected: expected.display().to_string() });
             }
-        }
-        verifier::Verifier::of_roots(roots, mode == TlsMode::VerifyFull, provider)
-            .map(Arc::new)
-            .map_err(|reason| file("sslrootcert", &PathBuf::from(self.roots_name()), reason))
+        };
+        Ok(Verifier::new(trust, mode == TlsMode::VerifyFull))
     }
 }
 

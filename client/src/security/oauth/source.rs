@@ -8,6 +8,7 @@ use std::process::Stdio;
 use std::time::{Duration, SystemTime};
 
 use pillion_trace_context::http_client;
+use pillion_trace_context::internal::TlsFailure;
 use serde_json::Value;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncReadExt};
@@ -90,15 +91,17 @@ impl Endpoint {
         let mut fields = vec![("grant_type", "client_credentials")];
         fields.extend(self.scope.as_deref().map(|scope| ("scope", scope)));
         let credentials = (self.client_id.as_str(), self.client_secret.expose());
-        let tls = self.tls.as_ref().map(|tls| (*tls.0).clone());
+        let tls = match &self.tls {
+            Some(tls) => Some((*tls.renewed().await).clone()),
+            None => None,
+        };
         let response = http_client::post_form(self.url.expose(), credentials, &fields, tls, timeout, BYTES_MAX).await;
-        let response = response.map_err(|error| match error.to_string() {
-            // The HTTP client reports only the text of a TLS error.
-            text if text.contains("UnknownIssuer") || text.contains("BadSignature") => {
+        let response = response.map_err(|error| match TlsFailure::find(&error) {
+            Some(failure) if failure.is_untrusted() => {
                 let reason = "its certificate is not trusted; set https.ca.location to its CA certificate";
                 TokenError::permanent(URL, reason.to_owned())
             }
-            text => TokenError::temporary(URL, text),
+            _ => TokenError::temporary(URL, error.to_string()),
         })?;
         let status = response.status();
         if status.is_success() {
