@@ -147,6 +147,31 @@ async fn a_client_certificate_takes_the_place_of_a_password() -> Result<()> {
     encrypted.works("localhost", files).await
 }
 
+/// PostgreSQL's manual creates such certificates, with `openssl req -x509` and `openssl x509 -req`.
+#[tokio::test]
+async fn self_signed_and_version_1_certificates_with_only_a_common_name_work() -> Result<()> {
+    let encrypted = Encrypted::start().await?;
+    let fixtures = concat!(env!("CARGO_MANIFEST_DIR"), "/../tls/fixtures");
+    let client = encrypted.server.connect().await?;
+    for (certificate, trusted) in [("v1.pem", "v1-ca.pem"), ("v1-self-signed.pem", "v1-self-signed.pem")] {
+        for (file, fixture) in [("server.crt", certificate), ("server.key", "sec1.key")] {
+            let lines = std::fs::read_to_string(format!("{fixtures}/{fixture}"))?.trim_end().replace('\n', "','");
+            let write = format!("copy (select unnest(array['{lines}'])) to program 'cat > \"$PWD/{file}\"'");
+            client.batch_execute(&write).await?;
+        }
+        // A session sees the new setting only after the server has read the new files.
+        client.batch_execute(&format!("alter system set log_line_prefix = '{certificate}'")).await?;
+        client.batch_execute("select pg_reload_conf()").await?;
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while client.query_one("show log_line_prefix", &[]).await?.try_get::<_, &str>(0)? != certificate {
+            assert!(Instant::now() < deadline, "{certificate}");
+        }
+        encrypted.works("localhost", &format!("sslmode=verify-full&sslrootcert={fixtures}/{trusted}")).await?;
+        encrypted.works("localhost", "sslmode=require").await?;
+    }
+    Ok(())
+}
+
 /// What was logged, at every level and by every crate, on this thread.
 #[derive(Clone, Default)]
 struct Logged(Arc<Mutex<Vec<u8>>>);

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use pillion_broker::{MemberRole, ReplicaSetCommand};
+use pillion_wire::messages::DescribeUserScramCredentialsRequest;
 
 use crate::authentication::certificates::{Authority, VALID, file};
 use crate::replica_sets::set::{Process, Set};
@@ -63,4 +64,25 @@ fn tls_is_turned_on_member_by_member_and_is_then_required() {
     set.configure("cluster.security.protocol", "PLAINTEXT");
     let refusal = || set.execute(ReplicaSetCommand::Add { node_id: 1 }).err().map(|error| error.to_string());
     set.wait_for("the refusal of plaintext", || refusal().filter(|error| error.contains("only one side uses TLS")));
+}
+
+#[test]
+fn a_follower_with_an_older_list_does_not_create_a_removed_user_again() {
+    let mut set = Set::formed(3, &[("sasl.scram.users", "kept=one,leaver=two")]);
+    let restart = |set: &mut Set, node, users| {
+        set.stop(node);
+        set.configure("sasl.scram.users", users);
+        set.start(node);
+        set.await_in_sync(&[1, 2, 3]);
+    };
+    let users = |set: &Set| -> Vec<String> {
+        let results = set.leader_client().call(&DescribeUserScramCredentialsRequest { users: None }, 0).results;
+        results.into_iter().map(|result| result.user).collect()
+    };
+    restart(&mut set, 2, "kept=one");
+    set.execute(ReplicaSetCommand::Switchover { to: Some(2) }).expect("it is in sync");
+    set.wait_for("the deletion", || (users(&set) == ["kept"]).then_some(()));
+    restart(&mut set, 3, "kept=one,leaver=two,new=three");
+    let offered = set.wait_for("the offer", || Some(users(&set)).filter(|users| users.len() > 1));
+    assert_eq!(offered, ["kept", "new"]);
 }
