@@ -104,6 +104,19 @@ async fn a_vanished_row_gets_a_delete_with_its_key_and_partition() -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_table_without_a_topic_completes_its_resynchronization() -> Result<()> {
+    let mut setup = Setup::new(ITEMS, &[]).await?;
+    setup.settings[1] = "table.include.list=public.(items|empty)".to_owned();
+    setup.run("CREATE PUBLICATION pillion_tables FOR ALL TABLES").await?;
+    let mut running = setup.start().await?;
+    setup.run("CREATE TABLE empty (id int PRIMARY KEY, n int)").await?;
+    until_logged(&running, "snapshot completed table=public.empty").await?;
+    setup.run("ALTER TABLE empty RENAME n TO m").await?;
+    until_logged(&running, &format!("{FRESH} table=public.empty")).await?;
+    running.terminate().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn changes_that_leave_the_values_equal_cause_no_snapshot_or_warning() -> Result<()> {
     let tables = "CREATE TYPE size AS ENUM ('s');
         CREATE TABLE items (id int PRIMARY KEY, name varchar(9), size size, secret int, hidden int) PARTITION BY RANGE (id);

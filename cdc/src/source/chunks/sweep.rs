@@ -21,7 +21,7 @@ use crate::capture::{Layout, StaleKey};
 use crate::config::{ConnectorConfig, Delivery};
 use crate::postgres::{Lsn, PostgresUrl};
 use crate::publish::KafkaCluster;
-use crate::readback::{Entry, Extent, Keyed, ReadError, Sorted, Sorter, TopicReader, key_hash, next_key};
+use crate::readback::{Entry, Extent, Keyed, ReadError, Sorted, Sorter, TopicReader, is_unknown, key_hash, next_key};
 
 /// The limits of one batch.
 const KEYS_MAX: usize = 1000;
@@ -211,7 +211,11 @@ impl Sweeper {
     async fn sweep(&mut self, client: &Client) -> Result<Option<Hold>, Error> {
         let layout = Arc::clone(&self.order.layout);
         let (topic, mut records) = (&**layout.topic(), Sorter::new());
-        let extent = Extent::of(client, topic).await.map_err(ReadError::from)?;
+        let extent = match Extent::of(client, topic).await {
+            // A table that has never had a row has no topic.
+            Err(error) if is_unknown(&error) => return Ok(None),
+            extent => extent.map_err(ReadError::from)?,
+        };
         let current = self.order.since..=self.reader.wal_end().await?;
         let mut classifier = Classifier {
             layout: &layout,
