@@ -118,7 +118,7 @@ replica-faults: test-needs ## Check a replica set's clients for anomalies under 
 test-portable: ## Run the broker's tests with the macOS replacements for Linux-only system calls
 	$(CARGO) test --package pillion-broker --features portable
 
-soak: ## Run the broker in 64 MiB of memory on a 256 MiB volume, under mixed load and SIGKILL; needs root; SEED=1, ROUNDS=30
+soak: test-needs ## Run the broker in 64 MiB of memory on a 256 MiB volume, under mixed load, share groups, a connector and SIGKILL; needs root; SEED=1, ROUNDS=30
 	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
 	PILLION="$(abspath $(or $(PILLION),$(BUILD)/release/pillion))" SEED="$(SEED)" ROUNDS="$(or $(ROUNDS),30)" \
 		$(CARGO) test --workspace --test soak -- --ignored --nocapture

@@ -83,7 +83,7 @@ impl Container {
     }
 }
 
-/// Only the two check intervals differ from the defaults, so that retention and compaction happen within a round.
+/// Only intervals differ from the defaults, so that retention, compaction and the end of sessions happen within a round.
 async fn launch(cgroup: &Cgroup, volume: &Volume, listen: &str, console: &str) -> Result<Program> {
     let binary = std::env::var_os("PILLION").filter(|path| !path.is_empty());
     let binary = binary.map_or_else(|| program::path("pillion"), |path| Ok(PathBuf::from(path)))?;
@@ -92,6 +92,13 @@ async fn launch(cgroup: &Cgroup, volume: &Volume, listen: &str, console: &str) -
     command.args(["broker", "--listen", listen, "--data-dir"]).arg(volume.root().join("data"));
     command.arg(format!("--set=ui.listen={console}"));
     command.args(["--set=log.retention.check.interval.ms=1000", "--set=log.cleaner.backoff.ms=1000"]);
+    let sessions = [
+        "min.session.timeout.ms=8000",
+        "session.timeout.ms=8000",
+        "min.heartbeat.interval.ms=1000",
+        "heartbeat.interval.ms=1000",
+    ];
+    command.args(sessions.map(|setting| format!("--set=group.share.{setting}")));
     Program::start("pillion broker", command).await
 }
 

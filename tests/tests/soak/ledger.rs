@@ -15,10 +15,10 @@ use rdkafka::producer::{FutureProducer, FutureRecord};
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 
 /// Keeps every record.
-const EVENTS: &str = "ledger.events";
+pub(crate) const EVENTS: &str = "ledger.events";
 /// Compacted: keeps the last record of each key.
 const STATE: &str = "ledger.state";
-const PARTITIONS: i32 = 3;
+pub(crate) const PARTITIONS: i32 = 3;
 const KEYS: u64 = 30;
 
 pub(crate) fn topics() -> Vec<NewTopic> {
@@ -85,6 +85,11 @@ impl Ledger {
         Ok(())
     }
 
+    /// The acknowledged events.
+    pub(crate) fn events(&self) -> BTreeSet<u64> {
+        self.0.lock().unwrap().events.clone()
+    }
+
     pub(crate) fn ensure_is_significant(&self) -> Result<()> {
         let count = self.0.lock().unwrap().events.len();
         ensure!(count >= 100, "only {count} events were acknowledged");
@@ -99,7 +104,7 @@ impl fmt::Display for Ledger {
 }
 
 /// The serial numbers in a topic, each partition's in order.
-async fn read(address: &str, topic: &str) -> Result<Vec<u64>> {
+pub(crate) async fn read(address: &str, topic: &str) -> Result<Vec<u64>> {
     let consumer: StreamConsumer = ClientConfig::new()
         .set("bootstrap.servers", address)
         .set("group.id", "ledger")

@@ -8,8 +8,8 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use futures_util::future::join_all;
 use pillion_client::{
-    Client, CommittedOffset, Compression, ConfigChange, ConfigOperation, ConfigResource, GroupMetadata, NewTopic,
-    ProducerConfig, ProducerRecord, TransactionalConfig,
+    Client, CommittedOffset, Compression, ConfigChange, ConfigOperation, ConfigResource, ConsumerConfig, GroupMetadata,
+    NewTopic, ProducerConfig, ProducerRecord, TransactionalConfig,
 };
 use pillion_tests::http;
 use pillion_tests::waiting::{PATIENCE, wait_for};
@@ -26,12 +26,15 @@ pub(crate) const BULK: &str = "bulk";
 pub(crate) const BULK_RETENTION_MS: &str = "1500";
 /// Topics for batches that are far larger inside than outside.
 const COMPRESSED: [&str; 3] = ["compressed.plain", "compressed.compacted", "compressed.recoded"];
+/// The topic of share groups that come and go.
+const JOBS: &str = "jobs";
 /// How long one request of the load may be retried before the next is sent.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(4);
 
 pub(crate) fn topics() -> Vec<NewTopic> {
     vec![
         topic(BULK, 6, &[("retention.ms", BULK_RETENTION_MS)]),
+        topic(JOBS, 40, &[]),
         topic(COMPRESSED[0], 1, &[("retention.ms", "20000")]),
         topic(COMPRESSED[1], 2, &[("cleanup.policy", "compact"), ("segment.ms", "1000")]),
         topic(COMPRESSED[2], 1, &[("compression.type", "zstd"), ("retention.ms", "20000")]),
@@ -88,6 +91,7 @@ impl Load {
             self.compressed_records(random(3)),
             self.topics(random(4)),
             self.groups(random(5)),
+            self.share_groups(),
             self.transactions(),
             self.consumer(),
             self.console(random(6)),
@@ -184,6 +188,23 @@ impl Load {
                 async move { self.attempt("groups", client.commit_offsets(&group, offsets)).await }
             });
             join_all(commits).await;
+        }
+        Ok(())
+    }
+
+    /// Starts share groups, each of which leaves the state of all its partitions.
+    async fn share_groups(&self) -> Result<()> {
+        let client = connect(&self.address).await?;
+        for number in 0.. {
+            let group = format!("group.share.{}.{number}", self.round);
+            let working = async {
+                let mut worker = client.share_consumer(&group, vec![JOBS.to_owned()], ConsumerConfig::default())?;
+                while !worker.is_idle() {
+                    worker.poll(Duration::from_millis(20)).await?;
+                }
+                anyhow::Ok(worker.close().await?)
+            };
+            self.attempt("share groups", working).await;
         }
         Ok(())
     }

@@ -1,8 +1,9 @@
 //! A seeded soak of the broker with its default settings, in a 64 MiB memory cgroup on a 256 MiB volume.
 //!
 //! Each round runs all of [`load`] at once and ends with SIGKILL; some rounds also fill the volume. The broker must never
-//! end by itself, must restart, must serve every acknowledged record ([`ledger`]), and must accept writes again. A seed
-//! determines the requests, not their timing.
+//! end by itself, must restart, must serve every acknowledged record ([`ledger`]), and must accept writes again. A share
+//! group ([`queue`]) and a connector ([`outbox`]) that exist before the load must miss nothing. A seed determines
+//! the requests, not their timing.
 //!
 //! `SEED` and `ROUNDS` choose a run, and `PILLION` a binary other than this build's.
 
@@ -11,6 +12,8 @@
 mod container;
 mod ledger;
 mod load;
+mod outbox;
+mod queue;
 
 use std::time::{Duration, Instant};
 
@@ -24,6 +27,8 @@ use rand::{Rng, SeedableRng};
 use crate::container::Container;
 use crate::ledger::Ledger;
 use crate::load::Load;
+use crate::outbox::Outbox;
+use crate::queue::Queue;
 
 /// One round of each kind.
 const DEFAULT_ROUNDS: u64 = 3;
@@ -48,11 +53,14 @@ async fn as_root_the_broker_stays_within_its_memory_and_its_disk() -> Result<()>
 async fn soak(container: &mut Container, seed: u64, rounds: u64) -> Result<()> {
     let (mut random, ledger) = (StdRng::seed_from_u64(seed), Ledger::default());
     create_topics(container.address(), [load::topics(), ledger::topics()].concat()).await?;
+    let (queue, mut outbox) = (Queue::create(container.address()).await?, Outbox::start(container.address()).await?);
     for round in 0..rounds {
         let started = Instant::now();
         let load = Load::new(container.address(), container.console(), random.random(), round);
         let duration = Duration::from_millis(random.random_range(8_000..14_000));
-        let running = async { tokio::try_join!(load.run(), ledger.write(container.address())) };
+        let address = container.address();
+        let running =
+            async { tokio::try_join!(load.run(), ledger.write(address), queue.work(address), outbox.write()) };
         let interfering = async {
             if round % 3 == 1 {
                 container.fill_volume().await?;
@@ -73,12 +81,15 @@ async fn soak(container: &mut Container, seed: u64, rounds: u64) -> Result<()> {
         ledger.verify(container.address()).await?;
         container.release_volume()?;
         until_writable(container).await?;
+        queue.verify(container.address(), &ledger).await?;
+        outbox.verify(container.address()).await?;
         if round % 3 == 2 {
             fill_with_records_that_expire(container).await?;
         }
         println!("round {round}: {:.0?}, peak {} MiB resident; {ledger}; {load}", started.elapsed(), memory >> 20);
     }
     ledger.ensure_is_significant()?;
+    drop(outbox);
     load::delete_everything(container.address()).await?;
     wait_for("the volume to be nearly empty", || async { Ok((container.used_bytes()? < 64 << 20).then_some(())) }).await
 }
