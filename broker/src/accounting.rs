@@ -23,12 +23,43 @@ struct Balance {
     used: AtomicUsize,
     /// Notified when usage falls back to the limit.
     within_limit: Notify,
+    /// The account that this one is a part of.
+    whole: Option<Arc<Balance>>,
+}
+
+impl Balance {
+    fn new(limit: usize, whole: Option<Arc<Self>>) -> Arc<Self> {
+        Arc::new(Self { limit, used: AtomicUsize::new(0), within_limit: Notify::new(), whole })
+    }
+
+    fn has_room(&self, bytes: usize, percent: usize) -> bool {
+        self.used.load(Ordering::SeqCst) + bytes <= self.limit / 100 * percent
+    }
+
+    fn replace(&self, before: usize, bytes: usize) {
+        if bytes > before {
+            self.used.fetch_add(bytes - before, Ordering::SeqCst);
+        } else if bytes < before {
+            let used = self.used.fetch_sub(before - bytes, Ordering::SeqCst);
+            if used > self.limit && used - (before - bytes) <= self.limit {
+                self.within_limit.notify_waiters();
+            }
+        }
+        if let Some(whole) = &self.whole {
+            whole.replace(before, bytes);
+        }
+    }
 }
 
 impl Account {
     /// An account of `limit` bytes; `None` for no limit.
     pub(crate) fn new(limit: Option<usize>) -> Self {
-        Self(limit.map(|limit| Arc::new(Balance { limit, used: AtomicUsize::new(0), within_limit: Notify::new() })))
+        Self(limit.map(|limit| Balance::new(limit, None)))
+    }
+
+    /// An account for one kind of use. Its charges also count in this account, whose limit it shares.
+    pub(crate) fn part(&self) -> Self {
+        Self(self.0.as_ref().map(|whole| Balance::new(whole.limit, Some(Arc::clone(whole)))))
     }
 
     /// The bytes charged.
@@ -38,7 +69,13 @@ impl Account {
 
     /// Whether `bytes` more stay within `percent` of the limit. Zero bytes always fit.
     pub(crate) fn has_room(&self, bytes: usize, percent: usize) -> bool {
-        bytes == 0 || self.0.as_ref().is_none_or(|balance| self.used() + bytes <= balance.limit / 100 * percent)
+        bytes == 0
+            || self.0.as_ref().is_none_or(|balance| balance.whole.as_ref().unwrap_or(balance).has_room(bytes, percent))
+    }
+
+    /// As [`Account::has_room`], without counting the other parts of the account.
+    pub(crate) fn has_own_room(&self, bytes: usize, percent: usize) -> bool {
+        self.0.as_ref().is_none_or(|balance| balance.has_room(bytes, percent))
     }
 
     /// Whether more than the limit is charged.
@@ -77,14 +114,8 @@ impl Charge {
     /// Replaces the amount.
     pub(crate) fn set(&mut self, bytes: usize) {
         let before = std::mem::replace(&mut self.bytes, bytes);
-        let Some(balance) = &self.account.0 else { return };
-        if bytes > before {
-            balance.used.fetch_add(bytes - before, Ordering::SeqCst);
-        } else if bytes < before {
-            let used = balance.used.fetch_sub(before - bytes, Ordering::SeqCst);
-            if used > balance.limit && used - (before - bytes) <= balance.limit {
-                balance.within_limit.notify_waiters();
-            }
+        if let Some(balance) = &self.account.0 {
+            balance.replace(before, bytes);
         }
     }
 

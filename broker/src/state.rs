@@ -160,9 +160,9 @@ impl BrokerState {
         let authorizer = config
             .authorization
             .is_enabled()
-            .then(|| Arc::new(Authorizer::new(&config.authorization, memory.stored.clone())));
-        let quotas = Arc::new(Quotas::new(&config.authorization, memory.stored.clone()));
-        let group_configs = Arc::new(GroupConfigs::new(&config, memory.stored.clone()));
+            .then(|| Arc::new(Authorizer::new(&config.authorization, memory.settings.clone())));
+        let quotas = Arc::new(Quotas::new(&config.authorization, memory.settings.clone()));
+        let group_configs = Arc::new(GroupConfigs::new(&config, memory.settings.clone()));
         let cluster =
             Arc::new(BrokerCluster { topics: Arc::clone(&topics), group_configs: Arc::clone(&group_configs) });
         let is_replicated = partitions.replication.is_some();

@@ -269,6 +269,22 @@ def share_offsets(admin):
     alter("deleted group", 3)
 
 
+def added_share_partition(admin):
+    session = ShareSession(admin, "growing")
+    admin.must("IncrementalAlterConfigs", Resources=group_config("growing", "share.auto.offset.reset", "latest"))
+    admin.must("CreatePartitions", Topics=[{"Name": "growing", "Count": 2, "Assignments": None}], TimeoutMs=30000)
+    data = [{"Name": "growing", "PartitionData": [{"Index": 1, "Records": batch([b"value"] * 3)}]}]
+    admin.until_ok("Produce", 12, Acks=-1, TimeoutMs=30000, TopicData=data)
+    member = {"GroupId": "growing", "MemberId": "m", "MemberEpoch": 0, "SubscribedTopicNames": ["growing"]}
+
+    def is_assigned():
+        topics = (admin.must(SHARE, **member)["Assignment"] or {}).get("TopicPartitions", [])
+        return any(1 in topic["Partitions"] for topic in topics)
+
+    wait_for("the new partition", is_assigned, 30, 0.1)
+    admin.ask("first fetch", "ShareFetch", **session.fetch(partition=1) | {"MaxWaitMs": 10000}, show=acquired)
+
+
 def group_configs(admin):
     values = {
         "consumer.session.timeout.ms": ["50000", "1", "9999999", "x", ""],
@@ -316,4 +332,4 @@ def group_configs(admin):
 
 
 SCENARIOS = [consumer_joins, consumer_epochs, static_members, group_types, share_members, acknowledgements]
-SCENARIOS += [share_sessions, share_offsets, group_configs]
+SCENARIOS += [share_sessions, share_offsets, added_share_partition, group_configs]

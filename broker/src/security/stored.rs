@@ -8,6 +8,7 @@ use crate::config::MemoryBudget;
 use crate::metadata::catalogue::CatalogueError;
 
 /// This much is accepted even if the account is full, so that a client that fills it with groups can still be restricted.
+/// It is not charged, so that it cannot lock out existing groups in turn.
 const GUARANTEED_BYTES: usize = 768 << 10;
 /// The limit without a memory budget.
 const BYTES_MAX: usize = 64 << 20;
@@ -17,7 +18,7 @@ const GROWTH_PERCENT: usize = 80;
 /// ACLs or quotas that could not be changed.
 #[derive(Debug, Error)]
 pub(crate) enum ChangeError {
-    #[error("there is no room for more {0}. Delete unused ones, or raise {key}", key = MemoryBudget::KEY)]
+    #[error("there is no room for more {0}, which share their memory with groups and transactional ids. Delete unused ones, or raise {key}", key = MemoryBudget::KEY)]
     Full(&'static str),
     #[error("too many ACLs match several of the filters. Send the filters in separate requests")]
     OverlappingFilters,
@@ -60,6 +61,6 @@ impl StoredBytes {
 
     pub(super) fn set(&mut self, bytes: usize) {
         self.bytes = bytes;
-        self.charge.set(bytes);
+        self.charge.set(bytes.saturating_sub(GUARANTEED_BYTES));
     }
 }

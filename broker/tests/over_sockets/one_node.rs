@@ -242,3 +242,18 @@ fn the_cluster_tells_what_may_be_done_with_it_when_asked() {
         assert_eq!(client.call(&request, 1).error_code, code, "{endpoint_type}");
     }
 }
+
+#[test]
+fn a_metadata_request_creates_an_internal_topic_with_its_own_settings() {
+    use pillion_wire::messages::metadata::{MetadataRequest, MetadataRequestTopic};
+    let broker =
+        TestBroker::fresh(&[("offsets.topic.num.partitions", "3"), ("transaction.state.log.num.partitions", "3")]);
+    let mut client = broker.client();
+    for name in ["__consumer_offsets", "__transaction_state"] {
+        let topics = Some(vec![MetadataRequestTopic { name: Some(name.into()), ..Default::default() }]);
+        let request = MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() };
+        assert_eq!(client.call(&request, 12).topics[0].error_code, 3);
+        let topic = client.call(&request, 12).topics.remove(0);
+        assert_eq!((topic.error_code, topic.is_internal, topic.partitions.len()), (0, true, 3));
+    }
+}

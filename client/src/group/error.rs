@@ -94,7 +94,10 @@ fn advice(code: ErrorCode) -> &'static str {
             "; session.timeout.ms must be between the broker's group.min.session.timeout.ms and \
              group.max.session.timeout.ms"
         }
-        ErrorCode::GroupMaxSizeReached => "; the group has reached the broker's group.max.size",
+        ErrorCode::GroupMaxSizeReached => {
+            "; the group has reached the broker's group.max.size, or the broker's memory for groups is full, in which case its log \
+             names the cause"
+        }
         ErrorCode::GroupAuthorizationFailed => "; the principal needs READ on the group",
         _ => "",
     }

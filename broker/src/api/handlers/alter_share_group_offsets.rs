@@ -17,6 +17,7 @@ use super::waiting;
 use crate::api::dispatch::{Call, Flow};
 use crate::api::replica_set::{check_coordinator, has_enough_replicas};
 use crate::coordinator::groups::coordinator::ShareTopicsChange;
+use crate::coordinator::share::coordinator::Start;
 use crate::coordinator::share::key::ShareKey;
 use crate::coordinator::share::partition::NO_OFFSET;
 use crate::security::{Operation, Resource};
@@ -66,10 +67,8 @@ async fn alter(call: &Call, request: AlterShareGroupOffsetsRequest) -> Result<Ve
     for Planned { name, topic_id, offsets } in planned {
         let begin = |(partition, offset): (i32, Result<i64, Refusal>)| {
             let key = ShareKey { group: Arc::clone(&group), topic_id, partition };
-            (
-                partition,
-                offset.map(|offset| broker.shares.start_at(&key, (offset, broker.leader_epoch(), true), check_group)),
-            )
+            let start = |offset| Start { offset, log_epoch: broker.leader_epoch(), replaces: true, is_reserved: false };
+            (partition, offset.map(|offset| broker.shares.start_at(&key, start(offset), check_group)))
         };
         let mut partitions = Vec::new();
         for (partition_index, pending) in offsets.into_iter().map(begin).collect::<Vec<_>>() {

@@ -22,13 +22,15 @@ use crate::api::dispatch::forwarding::{self, SHORT_TIMEOUT};
 use crate::api::dispatch::{Call, Flow};
 use crate::api::replica_set::{commits_blocked, is_leader};
 use crate::config::topic::TopicConfig;
+use crate::coordinator::groups::coordinator::OFFSETS_TOPIC;
+use crate::coordinator::transactions::coordinator::TRANSACTIONS_TOPIC;
 use crate::metadata::catalogue::Topic;
 use crate::partition::Partition;
 use crate::security::{Access, Operation, Resource};
 use crate::state::{BrokerState, TopicAdmission, TopicChangeError, TopicRefusal, TopicSpec};
 use crate::storage::in_words;
 use crate::storage::names::check_topic_name;
-use crate::storage::names::is_reserved;
+use crate::storage::names::{is_internal, is_reserved};
 
 /// The first version that knows LISTENER_NOT_FOUND.
 const LISTENER_ERROR_SINCE: i16 = 6;
@@ -64,6 +66,15 @@ pub(crate) fn handle(call: Call, request: MetadataRequest) -> Flow {
         let _charge = call.resources.accounts.pending.charge(missing.len() * size_of::<TopicSpec>());
         call.answer(&response);
         drop(response);
+        let (internal, missing): (Vec<_>, Vec<_>) = missing.into_iter().partition(|spec| is_internal(&spec.name));
+        for spec in internal {
+            // A failure is logged, and the client asks again.
+            let _ = match spec.name.as_str() {
+                OFFSETS_TOPIC => broker.lead_groups(),
+                TRANSACTIONS_TOPIC => broker.lead_transactions(),
+                _ => broker.lead_shares(),
+            };
+        }
         for made in broker.create_topics(missing) {
             match made {
                 // Another connection was quicker.
@@ -90,8 +101,8 @@ fn refused(request: &MetadataRequest) -> MetadataResponse {
     MetadataResponse { topics: request.topics.iter().flatten().map(topic).collect(), ..MetadataResponse::default() }
 }
 
-/// Topics to make: asked for by a valid name, unknown, and allowed to be made. The broker's own are made by those who
-/// use them, with settings of their own. Also returns the errors of names that the ACLs or the broker's limits refuse.
+/// Topics to make: asked for by a valid name, unknown, and allowed to be made. An internal topic's coordinator
+/// creates it, with its own settings. Also returns the errors of names that the ACLs or the broker's limits refuse.
 fn missing_topics<'a>(
     broker: &BrokerState,
     access: &Access,
@@ -118,6 +129,8 @@ fn missing_topics<'a>(
     for name in names {
         if let Err(denied) = access.authorize_creation(name) {
             refusals.insert(name, denied.into());
+        } else if is_internal(name) {
+            missing.push(spec(name));
         } else if check_topic_name(name).is_ok() && !is_reserved(name) {
             let spec = spec(name);
             if let Err(TopicRefusal::Limit(_)) = admission.admit(&spec) {

@@ -31,10 +31,11 @@ const SESSION_BYTES: usize = 768;
 const PARTITION_BYTES: usize = 48;
 
 const NOT_FOUND: Refusal = (ErrorCode::ShareSessionNotFound, "the member has no share session. Open one with epoch 0");
-const FULL: Refusal = (
+const TOO_MANY: Refusal = (
     ErrorCode::ShareSessionLimitReached,
-    "the broker has no room for the share session. Raise group.share.max.share.sessions or memory.budget.bytes",
+    "the broker has too many share sessions. Raise group.share.max.share.sessions",
 );
+const TOO_LARGE: Refusal = (ErrorCode::ShareSessionLimitReached, "a share session can have at most 100,000 partitions");
 
 pub(super) type PartitionId = (Uuid, i32);
 
@@ -93,9 +94,12 @@ impl ShareSessions {
         let is_known = |id: &&PartitionId| epoch != OPEN && known.is_some_and(|known| known.partitions.contains(id));
         let new = if epoch == CLOSE { 0 } else { added.len() - added.iter().filter(is_known).count() };
         let growth = known.map_or(footprint(key, new), |_| new * PARTITION_BYTES);
-        let is_too_large = known.map_or(0, |known| known.partitions.len()) + new > PARTITIONS_MAX;
-        if is_too_large || !call.broker.shares.memory().admits(Growth::Addition, growth, "a share session") {
-            return Err(FULL);
+        if known.map_or(0, |known| known.partitions.len()) + new > PARTITIONS_MAX {
+            return Err(TOO_LARGE);
+        }
+        let memory = call.broker.shares.memory();
+        if !memory.admits(Growth::Member, growth, "a share session") {
+            return Err((ErrorCode::ShareSessionLimitReached, memory.shortage()));
         }
         let member = if epoch == OPEN { state.open(call, key)? } else { state.advance(call, key, epoch)? };
         let Some(session) = state.sessions.get_mut(key) else { return Ok((member, Vec::new())) };
@@ -139,10 +143,10 @@ impl State {
         }
         let member = match self.remove(key) {
             Some(session) => session.member,
-            None if self.sessions.len() >= call.broker.config.share_groups.sessions_max => return Err(FULL),
+            None if self.sessions.len() >= call.broker.config.share_groups.sessions_max => return Err(TOO_MANY),
             None => Arc::new(shares.new_member(Arc::clone(&key.group))),
         };
-        let (partitions, charge) = (BTreeSet::new(), shares.memory().stored.charge(0));
+        let (partitions, charge) = (BTreeSet::new(), shares.memory().members.charge(0));
         let session = Session { member: Arc::clone(&member), principal, connection, next_epoch: 1, partitions, charge };
         self.sessions.insert(key.clone(), session);
         self.by_connection.entry(connection).or_default().insert(key.clone());

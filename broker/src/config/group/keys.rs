@@ -41,6 +41,9 @@ fn bounded(name: &'static str, floor: i128, documentation: &'static str) -> Grou
     key(name, at_least::<i64>(Kind::Int, floor), "", documentation)
 }
 
+/// The longest delay before a record is delivered again.
+pub(super) const BACKOFF_MS_MAX: u32 = 3_600_000;
+
 const ANY_TEXT: &str = "at most 256 bytes";
 const BATCHING: &str = "the longest time for which a large group batches changes before it computes an assignment";
 const NO_TUNING: &str = "no effect: it tunes Apache Kafka's assignors";
@@ -58,6 +61,8 @@ pub(crate) static GROUP_CONFIG_KEYS: LazyLock<Vec<GroupConfigKey>> = LazyLock::n
     bounded("share.heartbeat.interval.ms", 1, "the heartbeat interval of a share group's members"),
     bounded("share.record.lock.duration.ms", 1_000, "the time that a share consumer has to acknowledge a record"),
     bounded("share.delivery.count.limit", 2, "the number of times that a record is delivered before it is archived"),
+    key("share.redelivery.backoff.ms", number::<i64>(0..=BACKOFF_MS_MAX.into()), "0",
+        "the delay before a released record is delivered again; it doubles with each delivery, up to an hour"),
     bounded("share.partition.max.record.locks", 100, "the number of records that may be in flight in one partition"),
     key("share.auto.offset.reset", text("earliest, latest, or by_duration: and an ISO 8601 duration such as PT1H")
         .matching(|text| OffsetReset::parse(text).is_some()), "latest",

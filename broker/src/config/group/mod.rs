@@ -40,6 +40,8 @@ pub(crate) struct GroupConfig {
 pub(crate) struct ShareConfig {
     pub(crate) lock_duration: Duration,
     pub(crate) delivery_limit: i16,
+    /// The delay after a record's first failed delivery.
+    backoff: Duration,
     /// The most offsets that may be in flight in one partition.
     pub(crate) record_locks: i64,
     pub(crate) offset_reset: OffsetReset,
@@ -47,6 +49,14 @@ pub(crate) struct ShareConfig {
     pub(crate) allows_renewal: bool,
     pub(crate) dead_letter_topic: Option<Arc<str>>,
     pub(crate) copies_dead_letters: bool,
+}
+
+impl ShareConfig {
+    /// The delay after a record's delivery has failed this many times.
+    pub(crate) fn backoff_after(&self, deliveries: i16) -> Duration {
+        let factor = 2_u32.saturating_pow(deliveries.unsigned_abs().saturating_sub(1).into());
+        self.backoff.saturating_mul(factor).min(Duration::from_millis(keys::BACKOFF_MS_MAX.into()))
+    }
 }
 
 /// A change to a group's settings that is refused.
@@ -146,6 +156,7 @@ impl GroupConfig {
         let share = ShareConfig {
             lock_duration: millis(values.number("share.record.lock.duration.ms")),
             delivery_limit: i16::try_from(values.number("share.delivery.count.limit")).unwrap_or(i16::MAX),
+            backoff: millis(values.number("share.redelivery.backoff.ms")),
             record_locks: values.number("share.partition.max.record.locks"),
             offset_reset: OffsetReset::parse(&values.text("share.auto.offset.reset")).unwrap_or(OffsetReset::Latest),
             read_committed: values.text("share.isolation.level") == "read_committed",

@@ -16,7 +16,7 @@ use pillion_wire::ErrorCode;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-pub(crate) use super::modern::share_topics::ShareTopicsChange;
+pub(crate) use super::modern::share_topics::{ShareTopicStatus, ShareTopicsChange};
 pub(crate) use super::shard::ShareGroupStatus;
 pub(crate) use cluster::BrokerCluster;
 
@@ -73,6 +73,14 @@ impl GroupCoordinator {
     /// GROUP_ID_NOT_FOUND for a group of another type, or the reason why its shard does not serve.
     pub(crate) fn share_group(&self, group_id: &str) -> Result<Option<ShareGroupStatus>, ErrorCode> {
         self.shard(group_id)?.ask(|core, _| core.share_group(group_id))?
+    }
+
+    /// As [`GroupShard::share_topic`].
+    ///
+    /// # Errors
+    /// The reason why the group's shard does not serve.
+    pub(crate) fn share_topic(&self, group_id: &str, topic: &Topic) -> Result<Option<ShareTopicStatus>, ErrorCode> {
+        self.shard(group_id)?.ask(|core, _| core.share_topic(group_id, (topic.id, &topic.name)))
     }
 
     /// Changes the list of a share group's partitions that have state. `done` gets the group epoch once that is durable.

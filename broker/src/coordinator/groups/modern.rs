@@ -83,7 +83,7 @@ pub(super) struct ModernGroup {
     /// The random parts of unused member ids that were issued to classic clients that claim partitions.
     issued_ids: VecDeque<Uuid>,
     regexes: BTreeMap<Arc<str>, Resolution>,
-    /// The partitions of a share group that have state in the share coordinator.
+    /// The partitions of a share group that have state in the share coordinator, sorted by topic id.
     share_topics: Vec<ShareTopic>,
     /// Whether `share_topics` has additions that the next tick must write.
     has_unwritten_share_topics: bool,
@@ -91,9 +91,11 @@ pub(super) struct ModernGroup {
     topics: BTreeMap<Arc<str>, TopicShape>,
     /// The cluster's topics version that `topics` reflects; `None` after a subscription has changed.
     topics_version: Option<u64>,
-    /// The memory of `topics`, `regexes` and `share_topics`, and the number of partitions in `topics`.
+    /// The memory of `topics` and `regexes`, and the number of partitions in `topics`.
     table_bytes: usize,
     partition_count: usize,
+    /// The memory of the share partitions in `topics` that have no state yet.
+    reserved_bytes: usize,
     /// No target assignment is computed before this time.
     next_assignment_at: MonotonicMs,
     /// No member's deadline is earlier, apart from the delay that [`ModernGroup::tick`] adds.
@@ -120,6 +122,7 @@ impl ModernGroup {
             topics_version: None,
             table_bytes: 0,
             partition_count: 0,
+            reserved_bytes: 0,
             next_assignment_at: MonotonicMs(0),
             next_deadline: None,
         }
@@ -159,6 +162,7 @@ impl ModernGroup {
             }
             ModernRecord::ShareTopics(topics) => {
                 self.share_topics = topics.unwrap_or_default();
+                self.share_topics.sort_unstable_by_key(|topic| topic.id);
                 self.has_unwritten_share_topics = false;
                 self.measure_tables();
             }
@@ -172,7 +176,12 @@ impl ModernGroup {
 
     /// All records are applied: sessions begin now.
     pub(super) fn loaded(&mut self, change: &mut Change<'_>) {
-        self.topics = self.subscribed_topics(change.limits);
+        let mut topics = self.subscribed_topics(change.limits);
+        if target::metadata_hash(&topics) != self.metadata_hash {
+            self.list_new_topics(change);
+        }
+        self.fit_share_partitions(&mut topics, change.limits);
+        self.topics = topics;
         self.measure_tables();
         for member_id in self.members.ids() {
             self.renew_session(&member_id, change);
@@ -182,6 +191,7 @@ impl ModernGroup {
 
     /// Removes the members whose session or rebalance has timed out, and writes what was deferred.
     pub(super) fn tick(&mut self, change: &mut Change<'_>) {
+        self.list_new_topics(change);
         let now = change.now.monotonic;
         let expired = self.members.iter().filter(|(_, member)| member.deadline() <= now);
         let expired: Vec<_> = expired.map(|(id, member)| (Arc::clone(id), member.session_deadline <= now)).collect();
@@ -269,7 +279,21 @@ impl ModernGroup {
         let members = self.members.bytes()
             + 3 * self.id.len() * self.members.len()
             + self.issued_ids.capacity() * size_of::<Uuid>();
-        GROUP_BYTES + 2 * self.id.len() + members + self.table_bytes + self.partition_bytes(self.partition_count)
+        self.empty_bytes()
+            + self.reserved_bytes
+            + members
+            + self.table_bytes
+            + self.partition_bytes(self.partition_count)
+    }
+
+    /// The part of [`ModernGroup::memory_bytes`] that stays when all members have left.
+    pub(super) fn empty_bytes(&self) -> usize {
+        GROUP_BYTES + 2 * self.id.len() + self.share_topics.iter().map(ShareTopic::bytes).sum::<usize>()
+    }
+
+    /// The part of [`ModernGroup::memory_bytes`] for share partitions that have no state yet.
+    pub(super) fn reserved_bytes(&self) -> usize {
+        self.reserved_bytes
     }
 
     /// Partitions are charged when they are subscribed to, so that a rebalance needs no more memory.
@@ -280,7 +304,8 @@ impl ModernGroup {
     fn measure_tables(&mut self) {
         let regexes = self.regexes.iter().map(|(pattern, resolution)| regex::bytes(pattern, &resolution.topics));
         let topics = self.topics.keys().map(|name| TOPIC_BYTES + name.len());
-        self.table_bytes = regexes.chain(topics).chain(self.share_topics.iter().map(ShareTopic::bytes)).sum();
+        self.table_bytes = regexes.chain(topics).sum();
+        self.reserved_bytes = self.missing_state_bytes(self.topics.values());
         self.partition_count = self.topics.values().map(|topic| topic.partitions).sum();
     }
 }

@@ -62,7 +62,7 @@ impl Offsets {
     /// No offsets yet.
     pub(super) fn new(memory: &CoordinatorMemory) -> Self {
         let pending = PendingOffsets::new(&memory.transactions);
-        Self { by_group: HashMap::new(), by_topic: BTreeSet::new(), pending, charge: memory.stored.charge(0) }
+        Self { by_group: HashMap::new(), by_topic: BTreeSet::new(), pending, charge: memory.groups.charge(0) }
     }
 
     /// Whether a group has committed an offset of a topic.

@@ -60,7 +60,20 @@ pub(crate) struct GroupShard {
 struct Scheduled {
     group: AnyGroup,
     wake_at: Option<MonotonicMs>,
-    charge: Charge,
+    /// The group itself, its members, and the share partitions that it has reserved.
+    charges: [Charge; 3],
+}
+
+impl Scheduled {
+    fn update_charges(&mut self, group_id: &str) {
+        let (own, reserved) = match &self.group {
+            AnyGroup::Classic(_) => (Group::empty_bytes(group_id), 0),
+            AnyGroup::Modern(group) => (group.empty_bytes(), group.reserved_bytes()),
+        };
+        self.charges[0].set(own);
+        self.charges[1].set_with(|| self.group.memory_bytes() - own - reserved);
+        self.charges[2].set(reserved);
+    }
 }
 
 impl GroupShard {
@@ -271,10 +284,11 @@ impl GroupShard {
     /// Adds a group, or replaces the one of this id.
     fn add_group(&mut self, group: impl Into<AnyGroup>, group_id: &Arc<str>) {
         self.remove_group(group_id);
-        let group = group.into();
-        let mut charge = self.limits.memory.stored.charge(0);
-        charge.set_with(|| group.memory_bytes());
-        self.groups.insert(Arc::clone(group_id), Scheduled { group, wake_at: None, charge });
+        let memory = &self.limits.memory;
+        let charges = [&memory.groups, &memory.members, &memory.share_partitions].map(|account| account.charge(0));
+        let mut scheduled = Scheduled { group: group.into(), wake_at: None, charges };
+        scheduled.update_charges(group_id);
+        self.groups.insert(Arc::clone(group_id), scheduled);
     }
 
     /// Lets a classic group handle an event, then puts it where its next deadline is.
@@ -294,7 +308,7 @@ impl GroupShard {
     /// Updates a group's memory charge and its place in the schedule.
     fn reschedule(&mut self, group_id: &Arc<str>) {
         let Some(scheduled) = self.groups.get_mut(group_id) else { return };
-        scheduled.charge.set_with(|| scheduled.group.memory_bytes());
+        scheduled.update_charges(group_id);
         let wake_at = scheduled.group.next_deadline();
         if let Some(before) = std::mem::replace(&mut scheduled.wake_at, wake_at) {
             self.schedule.remove(&(before, Arc::clone(group_id)));

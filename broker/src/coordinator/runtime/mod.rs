@@ -28,7 +28,7 @@ use pillion_wire::records::{BatchHeader, BatchProducer, EndTransactionMarker, Re
 use pillion_wire::{EncodeError, ErrorCode};
 
 pub(crate) use hosted::{Hosted, Reply};
-pub(crate) use memory::{CoordinatorMemory, Growth};
+pub(crate) use memory::{CoordinatorMemory, Growth, share_partition_bytes};
 pub(crate) use shards::Shards;
 
 use crate::partition::MarkerGuard;

@@ -3,7 +3,7 @@
 pub(crate) mod dead_letters;
 pub(crate) mod scan;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -19,8 +19,8 @@ use super::acknowledgement::Acknowledgement;
 use super::key::ShareKey;
 use super::limits::{ShareCounters, ShareLimits};
 use super::partition::{Acquired, Demand, NO_OFFSET};
-pub(crate) use super::shard::Position;
 use super::shard::{Actions, Effect, LogState, ShareShard};
+pub(crate) use super::shard::{Position, Start};
 use super::window::{Owner, Run};
 use super::{Refusal, UNAVAILABLE};
 use crate::config::BrokerConfig;
@@ -170,7 +170,7 @@ impl ShareCoordinator {
     pub(crate) fn start_at<C: FnOnce() -> Result<(), Refusal>>(
         &self,
         key: &ShareKey,
-        start: (i64, i32, bool),
+        start: Start,
         check: C,
     ) -> Pending {
         request(self.shard(key), |core, waiter, now, actions| match check() {
@@ -273,15 +273,43 @@ impl ShareCoordinator {
         for pending in self.shards.all().map(read).collect::<Vec<_>>() {
             progress.extend(pending.await?);
         }
-        progress.sort_by(|left, right| (&left.topic, left.partition).cmp(&(&right.topic, right.partition)));
-        Ok(progress)
+        Ok(self.with_new_partitions(progress))
     }
 
-    /// A group's current progress in the shards that serve, in no order, for metrics.
+    /// A group's current progress in the shards that serve, for metrics.
     pub(crate) fn lags(&self, group: &Arc<str>) -> Vec<Progress> {
         let read =
             |shard: &HostedShard| shard.ask(|core, _| progress_in(core, group, &self.topics)).unwrap_or_default();
-        self.shards.all().flat_map(read).collect()
+        let progress = self.shards.all().flat_map(read).collect();
+        // The partitions of a shard that does not serve are not new.
+        if self.shards.all().all(|shard| shard.ask(|_, _| ()).is_ok()) {
+            self.with_new_partitions(progress)
+        } else {
+            progress
+        }
+    }
+
+    /// Adds the partitions that the group's topics have gained, which it will read from their start, and sorts all.
+    fn with_new_partitions(&self, mut progress: Vec<Progress>) -> Vec<Progress> {
+        let known: BTreeSet<_> = progress.iter().map(|one| (one.topic_id, one.partition)).collect();
+        let topic_ids: BTreeSet<_> = known.iter().map(|(topic_id, _)| *topic_id).collect();
+        let topics = self.topics.snapshot();
+        for topic in topic_ids.iter().filter_map(|id| topics.by_id(id)) {
+            for partition in topic.partitions.iter().filter(|partition| !known.contains(&(topic.id, partition.index())))
+            {
+                let start_offset = partition.offsets().log_start_offset;
+                let lag = partition.lag(start_offset) as i64;
+                progress.push(Progress {
+                    topic: Arc::clone(&topic.name),
+                    topic_id: topic.id,
+                    partition: partition.index(),
+                    start_offset,
+                    lag,
+                });
+            }
+        }
+        progress.sort_by(|left, right| (&left.topic, left.partition).cmp(&(&right.topic, right.partition)));
+        progress
     }
 
     /// Waits until there may be dead letters to write or records to prune.

@@ -6,7 +6,8 @@
 //!     └─release, timeout─┘ └─reject, last attempt─► Archiving ─dead letter is durable─► Archived
 //! ```
 //! A share partition lives in one partition of `__share_group_state`, whose share partitions form a shard. Locks are
-//! not stored: after a restart, acquired records are available again. Everything but `coordinator` is pure.
+//! not stored: after a restart, acquired records are available again. With a backoff, a released record is delayed first.
+//! Everything but `coordinator` is pure.
 
 pub(crate) mod acknowledgement;
 pub(crate) mod coordinator;

@@ -1,6 +1,7 @@
 //! The state machine of one share partition: acquiring, acknowledging and releasing records.
 
 use std::ops::Range;
+use std::time::Duration;
 
 use pillion_wire::ErrorCode;
 use pillion_wire::messages::share_fetch::AcquiredRecords;
@@ -203,7 +204,7 @@ impl SharePartition {
         owner: Owner,
         acknowledgements: &[Acknowledgement],
         config: &ShareConfig,
-        renewed_until: MonotonicMs,
+        now: MonotonicMs,
     ) -> Result<(), Refusal> {
         for acknowledgement in acknowledgements {
             self.check(owner, acknowledgement, config)?;
@@ -212,9 +213,9 @@ impl SharePartition {
             self.transition(first, last, |run| match (run.state, outcome) {
                 (State::Archived, _) | (_, Outcome::Gap) => State::Archived,
                 (_, Outcome::Accept) => State::Accepted,
-                (_, Outcome::Release) => after_failure(run, config),
+                (_, Outcome::Release) => after_failure(run, config, now),
                 (_, Outcome::Reject) => discarded(true, config),
-                (_, Outcome::Renew) => State::Acquired { owner, until: renewed_until },
+                (_, Outcome::Renew) => State::Acquired { owner, until: now.after(config.lock_duration) },
             });
         }
         Ok(())
@@ -239,13 +240,34 @@ impl SharePartition {
     }
 
     /// Ends the locks that `has_ended` selects as failed attempts, and returns how many there were.
-    pub(super) fn release(&mut self, config: &ShareConfig, has_ended: impl Fn(Owner, MonotonicMs) -> bool) -> i64 {
+    pub(super) fn release(
+        &mut self,
+        config: &ShareConfig,
+        now: MonotonicMs,
+        has_ended: impl Fn(Owner, MonotonicMs) -> bool,
+    ) -> i64 {
         let is_ended = |run: &Run| matches!(run.state, State::Acquired { owner, until } if has_ended(owner, until));
         let ended: Vec<Run> = self.window.runs().filter(is_ended).collect();
         for run in &ended {
-            self.transition(run.first, run.last, |run| after_failure(run, config));
+            self.transition(run.first, run.last, |run| after_failure(run, config, now));
         }
         ended.iter().map(Run::offsets).sum()
+    }
+
+    /// Makes the records available whose backoff has ended.
+    pub(super) fn end_delays(&mut self, now: MonotonicMs) {
+        let ended = self.window.runs().filter(|run| matches!(run.state, State::Delayed { until } if until <= now));
+        for run in ended.collect::<Vec<_>>() {
+            self.transition(run.first, run.last, |_| State::Available);
+        }
+    }
+
+    /// Starts the backoff of records that failed before the partition was loaded, because delays are not stored.
+    pub(super) fn restart_delays(&mut self, config: &ShareConfig, now: MonotonicMs) {
+        let failed = self.window.runs().filter(|run| run.state == State::Available && run.count > 0);
+        for run in failed.collect::<Vec<_>>() {
+            self.transition(run.first, run.last, |run| delayed(run, config, now));
+        }
     }
 
     /// Archives offsets whose dead letters are durable.
@@ -352,8 +374,15 @@ fn retry_size(run: &Run, delivery_limit: i16) -> Option<i64> {
     (halvings > 0).then(size)
 }
 
-fn after_failure(run: &Run, config: &ShareConfig) -> State {
-    if run.count < config.delivery_limit { State::Available } else { discarded(false, config) }
+fn after_failure(run: &Run, config: &ShareConfig, now: MonotonicMs) -> State {
+    if run.count < config.delivery_limit { delayed(run, config, now) } else { discarded(false, config) }
+}
+
+fn delayed(run: &Run, config: &ShareConfig, now: MonotonicMs) -> State {
+    match config.backoff_after(run.count) {
+        Duration::ZERO => State::Available,
+        backoff => State::Delayed { until: now.after(backoff) },
+    }
 }
 
 fn discarded(is_rejected: bool, config: &ShareConfig) -> State {

@@ -72,7 +72,7 @@ impl StateBatch {
     /// The stored form of a run. Acquired offsets are stored as they were before their lock.
     pub(super) fn of(run: &Run) -> Self {
         let (delivery_state, delivery_count) = match run.state {
-            State::Available => (0, run.count),
+            State::Available | State::Delayed { .. } => (0, run.count),
             State::Acquired { .. } => (0, run.count - 1),
             State::Accepted => (2, run.count),
             State::Archiving { .. } => (3, run.count),

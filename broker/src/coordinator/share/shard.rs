@@ -22,25 +22,21 @@ use super::{Refusal, UNAVAILABLE};
 use crate::accounting::Charge;
 use crate::config::group::ShareConfig;
 use crate::coordinator::runtime::moment::{Moment, MonotonicMs};
-use crate::coordinator::runtime::{Action, ActionOf, Growth, Persisted, Shard, WaiterId};
+use crate::coordinator::runtime::{Action, ActionOf, Growth, Persisted, Shard, WaiterId, share_partition_bytes};
 
-/// The memory of a share partition with [`RESERVED_RUNS`] runs, and of each further run.
-const PARTITION_BYTES: usize = 1_536;
+/// The memory of each run beyond [`RESERVED_RUNS`].
 const RUN_BYTES: usize = 128;
 /// The runs that a share partition can always have. When memory is short, only this many offsets are in flight.
 const RESERVED_RUNS: usize = 8;
 /// The offsets beyond `share.partition.max.record.locks` that may be acquired to complete a batch.
 const OVERSHOOT_MAX: i64 = 10_000;
 
-const NO_MEMORY: Refusal =
-    (ErrorCode::KafkaStorageError, "groups have used their share of the broker's memory. Raise memory.budget.bytes");
-
 pub(super) type Actions = Vec<ActionOf<ShareShard>>;
 
 pub(crate) struct ShareShard {
     limits: Arc<ShareLimits>,
     partitions: BTreeMap<ShareKey, Entry>,
-    /// For each share partition with locks, a time no later than the first of their timeouts.
+    /// For each share partition with locks or delays, a time no later than the first of their ends.
     timers: BTreeSet<(MonotonicMs, ShareKey)>,
     /// The share partitions with records that wait for their dead letters.
     archiving: BTreeSet<ShareKey>,
@@ -71,6 +67,18 @@ pub(crate) enum Position {
     /// The in-flight limit is reached.
     Blocked,
     Offsets(Range<i64>),
+}
+
+/// The offset at which a share partition starts.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Start {
+    pub(crate) offset: i64,
+    /// The leader epoch of the log that `offset` refers to.
+    pub(crate) log_epoch: i32,
+    /// Whether it replaces an existing start offset.
+    pub(crate) replaces: bool,
+    /// Whether the group has reserved the partition's memory.
+    pub(crate) is_reserved: bool,
 }
 
 /// A topic's log as it is now.
@@ -114,15 +122,15 @@ impl ShareShard {
     pub(super) fn start_at(
         &mut self,
         key: &ShareKey,
-        (offset, log_epoch, replaces): (i64, i32, bool),
+        Start { offset, log_epoch, replaces, is_reserved }: Start,
         waiter: WaiterId,
         now: Moment,
         actions: &mut Actions,
     ) {
         let memory = &self.limits.memory;
         if !self.partitions.contains_key(key) {
-            if !memory.admits(Growth::Addition, footprint(key, 0), "a share partition") {
-                return actions.push(Action::Answer(waiter, Err(NO_MEMORY)));
+            if !is_reserved && !memory.admits(Growth::Addition, footprint(key, 0), "a share partition") {
+                return actions.push(Action::Answer(waiter, Err((ErrorCode::KafkaStorageError, memory.shortage()))));
             }
             self.insert(key.clone(), SharePartition::new(now.wall_ms));
         }
@@ -189,9 +197,9 @@ impl ShareShard {
         let splits: usize = acknowledgements.iter().map(|one| window.splits(one.first, one.last)).sum();
         let (start, is_small) = (window.start(), window.end() - window.start() <= RESERVED_RUNS as i64);
         let growth = if is_small { 0 } else { splits * RUN_BYTES };
-        let outcome = match limits.memory.admits(Growth::Replacement, growth, "an acknowledgement") {
-            true => partition.acknowledge(owner, acknowledgements, config, now.monotonic.after(config.lock_duration)),
-            false => Err(NO_MEMORY),
+        let outcome = match limits.memory.admits(Growth::Acknowledgement, growth, "an acknowledgement") {
+            true => partition.acknowledge(owner, acknowledgements, config, now.monotonic),
+            false => Err((ErrorCode::KafkaStorageError, limits.memory.shortage())),
         };
         if outcome.is_err() {
             return actions.push(Action::Answer(waiter, outcome));
@@ -218,7 +226,7 @@ impl ShareShard {
         let config = (self.limits.config_of)(group);
         let mut released = Vec::new();
         for (key, entry) in self.partitions.range_mut(ShareKey::of_group(group)) {
-            if entry.partition.release(&config.share, |holder, _| holder == owner) > 0 {
+            if entry.partition.release(&config.share, now.monotonic, |holder, _| holder == owner) > 0 {
                 released.push(key.clone());
             }
         }
@@ -289,14 +297,14 @@ impl ShareShard {
     }
 
     fn in_flight_limit(&self, config: &ShareConfig) -> InFlightLimit {
-        match self.limits.memory.stored.has_room(RUN_BYTES, 95) {
+        match self.limits.memory.has_room(Growth::Addition, RUN_BYTES) {
             true => InFlightLimit { offsets: config.record_locks, overshoot: OVERSHOOT_MAX, covers_retries: false },
             false => InFlightLimit { offsets: RESERVED_RUNS as i64, overshoot: 0, covers_retries: true },
         }
     }
 
     fn insert(&mut self, key: ShareKey, partition: SharePartition) {
-        let charge = self.limits.memory.stored.charge(0);
+        let charge = self.limits.memory.share_partitions.charge(0);
         self.partitions.insert(key, Entry { partition, is_ready: true, timer: None, charge });
     }
 
@@ -306,7 +314,9 @@ impl ShareShard {
         let (mut timeout, mut is_archiving) = (None, false);
         for run in entry.partition.window().runs() {
             match run.state {
-                State::Acquired { until, .. } => timeout = Some(timeout.map_or(until, |first| until.min(first))),
+                State::Acquired { until, .. } | State::Delayed { until } => {
+                    timeout = Some(timeout.map_or(until, |first| until.min(first)))
+                }
                 State::Archiving { .. } => is_archiving = true,
                 _ => {}
             }
@@ -417,6 +427,9 @@ impl Shard for ShareShard {
 
     fn loaded(&mut self, now: Moment, actions: &mut Actions) {
         for key in self.partitions.keys().cloned().collect::<Vec<_>>() {
+            if let Some(entry) = self.partitions.get_mut(&key) {
+                entry.partition.restart_delays(&(self.limits.config_of)(&key.group).share, now.monotonic);
+            }
             self.commit(&key, Then::Nothing, now, actions);
             actions.push(Action::Effect(Effect::Wake(key)));
         }
@@ -429,7 +442,8 @@ impl Shard for ShareShard {
             let Some(entry) = self.partitions.get_mut(&key) else { continue };
             entry.timer = None;
             let config = (self.limits.config_of)(&key.group);
-            let expired = entry.partition.release(&config.share, |_, until| until <= now.monotonic);
+            entry.partition.end_delays(now.monotonic);
+            let expired = entry.partition.release(&config.share, now.monotonic, |_, until| until <= now.monotonic);
             count(&self.limits.counters.expired, expired);
             self.commit(&key, Then::Nothing, now, actions);
         }
@@ -481,7 +495,7 @@ impl Shard for ShareShard {
 }
 
 fn footprint(key: &ShareKey, runs: usize) -> usize {
-    PARTITION_BYTES + key.group.len() + runs.saturating_sub(RESERVED_RUNS) * RUN_BYTES
+    share_partition_bytes(&key.group) + runs.saturating_sub(RESERVED_RUNS) * RUN_BYTES
 }
 
 fn count(counter: &AtomicU64, records: i64) {

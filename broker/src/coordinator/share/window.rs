@@ -18,6 +18,10 @@ pub(crate) enum State {
         owner: Owner,
         until: MonotonicMs,
     },
+    /// Has failed, and becomes available when its backoff ends.
+    Delayed {
+        until: MonotonicMs,
+    },
     Accepted,
     /// Waits for its dead letter, because it was rejected or ran out of attempts.
     Archiving {

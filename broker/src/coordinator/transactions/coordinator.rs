@@ -93,7 +93,7 @@ impl TransactionCoordinator {
         producer: ProducerIdentity,
     ) -> Result<(), AppendError> {
         match partition.open_transaction_epoch(producer.id).filter(|epoch| *epoch < producer.epoch) {
-            Some(epoch) => match self.writer.abort_unknown(partition, ProducerIdentity { epoch, ..producer }) {
+            Some(epoch) => match self.writer.end_unknown(partition, ProducerIdentity { epoch, ..producer }, false) {
                 // Another request was quicker.
                 Err(AppendError::Marker(_)) => Ok(()),
                 aborted => aborted,

@@ -43,12 +43,24 @@ pub(crate) struct TransactionShard {
     last_number: u64,
     /// Number of the last attempt to write markers.
     last_attempt: u64,
+    /// When the next id can expire; `None` until the shard is loaded.
+    expiry_at: Option<MonotonicMs>,
+    /// For each producer id that the log shows to have used up its epochs, whether its last transaction was committed.
+    final_outcomes: BTreeMap<i64, bool>,
 }
 
 impl TransactionShard {
     /// A shard without transactional ids.
     pub(crate) fn new(limits: Arc<TransactionLimits>) -> Self {
-        Self { limits, transactions: BTreeMap::new(), schedule: BTreeSet::new(), last_number: 0, last_attempt: 0 }
+        Self {
+            limits,
+            transactions: BTreeMap::new(),
+            schedule: BTreeSet::new(),
+            last_number: 0,
+            last_attempt: 0,
+            expiry_at: None,
+            final_outcomes: BTreeMap::new(),
+        }
     }
 
     /// A record is durable, and so is everything given out before it.
@@ -136,6 +148,7 @@ impl TransactionShard {
             actions.extend(held.chain(waiting).map(refuse));
         }
         self.schedule.clear();
+        self.expiry_at = None;
     }
 
     /// Aborts the open transaction against its producer.
@@ -154,12 +167,15 @@ impl TransactionShard {
         if !transaction.bumps_epochs() {
             transaction.classic_end_number = self.last_number + 1;
         }
-        let producer = transaction.producer();
+        let answer = match transaction.has_marker_epoch() {
+            true => Answer::NeedsProducerId,
+            false => Answer::Producer(transaction.producer()),
+        };
         let waiting = std::mem::take(&mut transaction.waiting);
         self.write(transactional_id, Then::Nothing, actions);
         for waiting in waiting {
             match waiting {
-                Waiting::End(waiter) => actions.push(Action::Answer(waiter, Answer::Producer(producer))),
+                Waiting::End(waiter) => actions.push(Action::Answer(waiter, answer)),
                 Waiting::Init(init) => self.init(transactional_id, init, now, actions),
             }
         }
@@ -171,7 +187,7 @@ impl TransactionShard {
         let number = self.last_number;
         let Some(transaction) = self.transactions.get_mut(transactional_id) else { return };
         transaction.last_number = number;
-        transaction.update_charge();
+        transaction.update_charge(transactional_id);
         let _charge =
             self.limits.memory.transactions.charge(transaction.partitions.len() * size_of::<TopicPartition>());
         let id = Arc::clone(transactional_id);

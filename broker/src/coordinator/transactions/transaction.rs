@@ -126,15 +126,35 @@ impl Transaction {
 
     /// Charges the id and its partitions to `memory` until it is dropped.
     pub(super) fn charged(mut self, transactional_id: &str, memory: &CoordinatorMemory) -> Self {
-        self.id_charge = memory.stored.charge(id_bytes(transactional_id));
+        self.id_charge = memory.transactional_ids.charge(0);
         self.partitions_charge = memory.transactions.charge(0);
-        self.update_charge();
+        self.update_charge(transactional_id);
         self
     }
 
-    /// Updates the charge after its partitions have changed.
-    pub(super) fn update_charge(&mut self) {
+    /// Updates the charge after a change.
+    pub(super) fn update_charge(&mut self, transactional_id: &str) {
+        self.id_charge.set(id_bytes(transactional_id));
         self.partitions_charge.set_with(|| partitions_bytes(self.partitions.keys()));
+    }
+
+    /// Frees the memory of an expired id at once, so that a new id is not refused while the tombstone is synced.
+    pub(super) fn release_charge(&mut self) {
+        self.id_charge.set(0);
+    }
+
+    /// The producer id whose epochs are used up, and whether its last transaction was committed, if this state shows them.
+    pub(super) fn final_outcome(&self) -> Option<(i64, bool)> {
+        use TransactionState::{CompleteAbort, CompleteCommit, PrepareCommit};
+        let is_commit = matches!(self.state, PrepareCommit | CompleteCommit);
+        if self.has_marker_epoch() && self.state.is_prepared() {
+            return Some((self.producer_id, is_commit));
+        }
+        let was_replaced = self.bumps_epochs()
+            && self.epoch == 0
+            && ![NONE.into(), self.producer_id].contains(&self.previous_producer_id);
+        (was_replaced && matches!(self.state, CompleteCommit | CompleteAbort))
+            .then_some((self.previous_producer_id, is_commit))
     }
 
     /// As it is written down.
@@ -168,11 +188,17 @@ impl Transaction {
         self.epoch >= EPOCH_MAX
     }
 
+    /// Whether it has the epoch that is reserved for markers. No transaction begins in it, because no later epoch could
+    /// fence that transaction.
+    pub(super) fn has_marker_epoch(&self) -> bool {
+        self.epoch > EPOCH_MAX
+    }
+
     /// Whether it can be handed over under another producer id only. Who recovers with an epoch from before gets the one
     /// there is, unless that is the one for markers.
     pub(super) fn needs_producer_id(&self, current: Option<ProducerIdentity>) -> bool {
         let is_bumped = current.is_none_or(|current| current.epoch == self.epoch);
-        self.is_exhausted() && (is_bumped || self.epoch > EPOCH_MAX)
+        self.is_exhausted() && (is_bumped || self.has_marker_epoch())
     }
 
     /// Whether a producer that comes with an id and epoch to recover may do so (KIP-360). Its id may be the one before,
@@ -193,7 +219,7 @@ impl Transaction {
     /// Whether an EndTxn's answer was lost, in which the producer got another epoch, or id (KIP-890).
     pub(super) fn was_ended_by(&self, producer: ProducerIdentity) -> bool {
         let is_bumped = producer.id == self.producer_id && i32::from(self.epoch) == i32::from(producer.epoch) + 1;
-        let is_replaced = producer.id == self.previous_producer_id && producer.epoch == EPOCH_MAX && self.epoch == 0;
+        let is_replaced = producer.id == self.previous_producer_id && producer.epoch >= EPOCH_MAX && self.epoch == 0;
         self.bumps_epochs() && (is_bumped || is_replaced)
     }
 
@@ -241,7 +267,7 @@ impl Transaction {
     pub(super) fn decide(&mut self, commit: bool, protocol: Protocol, fresh_producer_id: Option<i64>, now: Moment) {
         self.version = version_of(protocol);
         if self.bumps_epochs() {
-            self.last_epoch = self.epoch;
+            self.last_epoch = self.epoch.min(EPOCH_MAX);
             self.epoch = self.epoch.saturating_add(1);
             self.next_producer_id = fresh_producer_id.unwrap_or(NONE.into());
         }

@@ -41,7 +41,10 @@ pub(crate) struct GroupConfigs {
 pub(crate) enum GroupConfigChangeError<E> {
     #[error("the change was refused")]
     Refused(E),
-    #[error("there is no room for more group configs. Delete those of unused groups, or raise {}", MemoryBudget::KEY)]
+    #[error(
+        "there is no room for more group configs, which share their memory with groups and transactional ids. Delete unused ones, or raise {}",
+        MemoryBudget::KEY
+    )]
     Full,
     #[error("cannot write the catalogue")]
     Catalogue(#[from] CatalogueError),

@@ -6,3 +6,4 @@ pub(crate) mod consumer;
 mod dead_letters;
 mod delivery;
 mod durability;
+mod new_partitions;

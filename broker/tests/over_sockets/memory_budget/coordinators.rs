@@ -4,7 +4,7 @@ use pillion_wire::ErrorCode;
 use pillion_wire::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use pillion_wire::messages::{
     DeleteGroupsRequest, FindCoordinatorRequest, InitProducerIdRequest, ListGroupsRequest, ListTransactionsRequest,
-    OffsetCommitRequest,
+    OffsetCommitRequest, ShareGroupHeartbeatRequest,
 };
 
 use super::BUDGET;
@@ -68,4 +68,28 @@ fn a_full_pool_refuses_new_groups_and_ids_across_a_restart_until_groups_are_dele
     let deleted = client.call(&DeleteGroupsRequest { groups_names }, 2);
     assert!(deleted.results.iter().all(|result| result.error_code == 0));
     assert_eq!((commit(&mut client, groups), init(&mut client, ids)), (0, 0));
+}
+
+#[test]
+fn a_refusal_names_the_ids_that_fill_the_pool_and_expired_ones_make_room() {
+    let directory = tempfile::tempdir().expect("a temporary directory can be created");
+    let broker = TestBroker::start(directory.path(), &SETTINGS);
+    let mut client = connect(&broker);
+    let ids = (0..1_000).take_while(|id| init(&mut client, *id) == 0).count();
+    let join = ShareGroupHeartbeatRequest {
+        group_id: "new".into(),
+        member_id: "a".into(),
+        subscribed_topic_names: Some(vec!["t".into()]),
+        ..Default::default()
+    };
+    let message = client.call(&join, 1).error_message.unwrap_or_default();
+    assert!(message.contains("mostly of transactional ids"), "{message}");
+    broker.stop();
+
+    let broker =
+        TestBroker::start(directory.path(), &[&SETTINGS[..], &[("transactional.id.expiration.ms", "1")]].concat());
+    let mut client = connect(&broker);
+    assert_eq!((init(&mut client, ids), client.call(&join, 1).error_code), (0, 0));
+    let list = ListTransactionsRequest::default();
+    eventually("the expiry of the new id", || client.call(&list, 0).transaction_states.is_empty());
 }

@@ -139,10 +139,8 @@ impl Acquisition {
             }
         }
         if !uninitialized.is_empty() {
-            let partition =
-                |index: &usize| Some((self.places[*index].key.clone(), self.places[*index].partition.clone().ok()?));
-            let outcomes =
-                start_offsets::initialize(&self.broker, uninitialized.iter().filter_map(partition).collect()).await;
+            let keys: Vec<_> = uninitialized.iter().map(|index: &usize| self.places[*index].key.clone()).collect();
+            let outcomes = start_offsets::initialize(&self.broker, &self.member.group, &keys).await;
             for (index, outcome) in uninitialized.into_iter().zip(outcomes) {
                 match outcome {
                     Ok(()) => (self.places[index].is_new, round) = (true, Round::Again),
@@ -261,7 +259,7 @@ impl Acquisition {
     /// The partitions with records or errors, and the slices that their records refer to.
     pub(super) fn finish(self) -> (Vec<(PartitionId, PartitionData)>, Vec<LogSlice>) {
         let new = self.places.iter().filter(|place| place.is_new && place.has_state);
-        start_offsets::report(&self.broker, &self.member.group, new.map(|place| &place.key));
+        drop(start_offsets::report(&self.broker, &self.member.group, new.map(|place| &place.key)));
         let data = |Place { key, partition, fetched, .. }: Place| {
             let (error_code, error_message) = coded(partition.map(|_| ()));
             let (records, acquired_records) = fetched.or_else(|| (error_code != 0).then(Default::default))?;

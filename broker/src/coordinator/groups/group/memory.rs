@@ -53,7 +53,7 @@ impl Group {
         let instance_id = join.group_instance_id.as_deref().unwrap_or_default();
         let texts = 2 * (join.client_id.len() + instance_id.len()) + join.client_host.len() + join.protocol_type.len();
         limits.memory.admits(
-            Growth::Addition,
+            Growth::Member,
             MEMBER_BYTES + texts + offered + ASSIGNMENT_BYTES_MIN,
             "a new group member",
         )

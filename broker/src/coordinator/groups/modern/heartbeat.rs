@@ -10,7 +10,6 @@ use super::members::{Member, member_bytes};
 use super::record::{Current, Kind, MemberState, ModernRecord, Partition, Profile, Subscription, assigned_in};
 use super::regex::Resolved;
 use super::{Change, ModernGroup, PARTITION_BYTES, TOPIC_BYTES};
-use crate::config::MemoryBudget;
 use crate::coordinator::runtime::Growth;
 
 /// The member epoch of a member that joins.
@@ -103,12 +102,13 @@ impl MemberHeartbeat {
 }
 
 impl ModernGroup {
-    /// Handles a heartbeat. A refusal changes nothing.
+    /// Handles a heartbeat. A refusal changes no member.
     pub(in super::super) fn heartbeat(
         &mut self,
         heartbeat: &MemberHeartbeat,
         change: &mut Change<'_>,
     ) -> Result<HeartbeatAnswer, Refusal> {
+        self.list_new_topics(change);
         if heartbeat.epoch < JOIN_EPOCH {
             return self.leave(heartbeat, change);
         }
@@ -236,15 +236,18 @@ impl ModernGroup {
         }
         if self.kind == Kind::Share && known.is_none_or(|(_, old)| old.subscription != profile.subscription) {
             bytes += profile.subscription.topics.len() * PARTITION_BYTES;
+            if !self.admits_share_topics(&profile.subscription.topics, limits) {
+                return Err(out_of_memory(limits));
+            }
         }
         let fits = match known {
             Some((id, old)) => {
                 let growth = bytes.saturating_sub(member_bytes(id, old));
                 limits.memory.admits(Growth::Replacement, growth, "a larger subscription")
             }
-            None => limits.memory.admits(Growth::Addition, bytes + 3 * self.id.len(), "a new group member"),
+            None => limits.memory.admits(Growth::Member, bytes + 3 * self.id.len(), "a new group member"),
         };
-        if fits { Ok(()) } else { Err(out_of_memory()) }
+        if fits { Ok(()) } else { Err(out_of_memory(limits)) }
     }
 
     /// Adds or updates a member, which inherits the partitions of the one that it was `known_as`. Returns whether the
@@ -300,10 +303,6 @@ impl ModernGroup {
 }
 
 /// The refusal of a group or member that does not fit into the memory budget.
-pub(in super::super) fn out_of_memory() -> Refusal {
-    let message = format!(
-        "The broker has no memory for more group members. Delete unused groups, or raise {}.",
-        MemoryBudget::KEY
-    );
-    Refusal::new(ErrorCode::GroupMaxSizeReached, message)
+pub(in super::super) fn out_of_memory(limits: &GroupLimits) -> Refusal {
+    Refusal::new(ErrorCode::GroupMaxSizeReached, limits.memory.shortage())
 }

@@ -40,11 +40,12 @@ impl ModernGroup {
             return None;
         }
         let mut topics = self.subscribed_topics(limits);
+        let is_complete = self.fit_share_partitions(&mut topics, limits);
         let partitions = topics.values().map(|topic| topic.partitions).sum();
         let added = topics.keys().filter(|name| !self.topics.contains_key(*name)).map(|name| TOPIC_BYTES + name.len());
         let growth = self.partition_bytes(partitions).saturating_sub(self.partition_bytes(self.partition_count));
         if limits.memory.admits(Growth::Replacement, growth + added.sum::<usize>(), "more partitions for a group") {
-            self.topics_version = version;
+            self.topics_version = version.filter(|_| is_complete);
         } else {
             topics.retain(|name, topic| {
                 let known = self.topics.get(name).filter(|known| known.id == topic.id);

@@ -113,7 +113,7 @@ impl GroupShard {
         } else {
             memory.admits(Growth::New, bytes + Group::empty_bytes(group_id), "a new group")
         };
-        fits.then(|| memory.stored.charge(bytes))
+        fits.then(|| memory.groups.charge(bytes))
     }
 
     /// Reserves the memory of a commit's offsets while their transaction is open. The error is one that clients retry,

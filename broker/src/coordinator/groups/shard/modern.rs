@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use pillion_wire::ErrorCode;
+use uuid::Uuid;
 
 use super::super::action::{Action, Answer, JoinAnswer};
 use super::super::any_group::AnyGroup;
@@ -11,7 +12,7 @@ use super::super::group::{Group, Turn};
 use super::super::limits::{GROUPS_PER_SHARD_MAX, TEXT_BYTES_MAX};
 use super::super::modern::heartbeat::{HeartbeatAnswer, JOIN_EPOCH, MemberHeartbeat, Refusal, out_of_memory};
 use super::super::modern::record::Kind;
-use super::super::modern::share_topics::ShareTopicsChange;
+use super::super::modern::share_topics::{ShareTopicStatus, ShareTopicsChange};
 use super::super::modern::{Change, ModernGroup};
 use super::super::moment::Moment;
 use super::super::record::{GroupMetadata, GroupRecord};
@@ -86,6 +87,11 @@ impl GroupShard {
         let Some(group) = self.group(group_id).filter(|group| !group.is_dead()) else { return Ok(None) };
         let group = group.modern(Kind::Share).ok_or(ErrorCode::GroupIdNotFound)?;
         Ok(Some(ShareGroupStatus { is_empty: group.member_count() == 0, epoch: group.epoch() }))
+    }
+
+    /// What a share group knows of a topic; `None` if there is no such group.
+    pub(crate) fn share_topic(&self, group_id: &str, (id, name): (Uuid, &str)) -> Option<ShareTopicStatus> {
+        Some(self.group(group_id).filter(|group| !group.is_dead())?.modern(Kind::Share)?.share_topic(id, name))
     }
 
     /// Changes the list of a share group's partitions that have state.
@@ -209,9 +215,9 @@ impl GroupShard {
             None => ModernGroup::new(Arc::clone(group_id), kind),
         };
         let result = handle(&mut group, &mut change)?;
-        let (growth, before) = classic.map_or((Growth::New, 0), |classic| (Growth::Addition, classic.memory_bytes()));
+        let (growth, before) = classic.map_or((Growth::New, 0), |classic| (Growth::Member, classic.memory_bytes()));
         if !self.limits.memory.admits(growth, group.memory_bytes().saturating_sub(before), "a new group") {
-            return Err(out_of_memory());
+            return Err(out_of_memory(&self.limits));
         }
         let mut records = self.group(group_id).map_or_else(Vec::new, |classic| classic.tombstones(group_id));
         records.extend(GroupRecord::modern(group_id, kind, change.records));

@@ -26,11 +26,21 @@ fn used(memory: &CoordinatorMemory) -> usize {
 }
 
 #[test]
+fn an_existing_group_replaces_its_members_when_other_state_has_overdrawn_the_pool() {
+    let (mut harness, memory) = harness();
+    harness.commit("", -1, 1);
+    let _others = memory.transactional_ids.charge(2 * POOL_BYTES);
+    let (leader, _, generation) = harness.stable_pair();
+    harness.commit(&leader, generation, 2);
+    assert_eq!(harness.committed(), Some(2));
+}
+
+#[test]
 fn an_existing_group_works_when_the_pool_is_overdrawn() {
     let (mut harness, memory) = harness();
     let (leader, follower, generation) = harness.stable_pair();
     harness.commit(&leader, generation, 1);
-    let _others = memory.stored.charge(2 * POOL_BYTES);
+    let _others = memory.members.charge(2 * POOL_BYTES);
     harness.restart();
 
     let mut commit = harness.commit_request(&leader, generation, 2);

@@ -105,3 +105,24 @@ fn without_memory_acknowledgements_cannot_fragment_the_state_but_consumers_progr
     assert_eq!(harness.acknowledge(1, &[(0, 7, Accept)]), ErrorCode::None);
     assert_eq!(harness.fetch(2, 1, true), [(8, 2)]);
 }
+
+#[test]
+fn a_backoff_doubles_with_each_failed_delivery_and_survives_a_restart() {
+    let mut harness = with_batches(&[("share.redelivery.backoff.ms", "1000")], &[1, 1]);
+    assert_eq!(harness.fetch(1, 1, true), [(0, 1)]);
+    harness.acknowledge(1, &[(0, 0, Release)]);
+    assert_eq!(harness.fetch(1, 9, true), [(1, 1)]);
+    harness.acknowledge(1, &[(1, 1, Accept)]);
+    let expect_after = |harness: &mut Harness, millis: u64, count: i16| {
+        harness.advance(millis - 1);
+        assert_eq!(harness.fetch(1, 9, true), []);
+        harness.advance(1);
+        assert_eq!(harness.fetch(1, 9, true), [(0, count)]);
+    };
+    expect_after(&mut harness, 1_000, 2);
+    harness.advance(LOCK_MS);
+    expect_after(&mut harness, 2_000, 3);
+    harness.acknowledge(1, &[(0, 0, Release)]);
+    harness.crash(0);
+    expect_after(&mut harness, 4_000, 4);
+}

@@ -11,7 +11,7 @@ use super::super::acknowledgement::{Acknowledgement, Outcome};
 use super::super::key::ShareKey;
 use super::super::limits::ShareLimits;
 use super::super::partition::{Batch, Demand};
-use super::super::shard::{Actions, LogState, Persist, Position, ShareShard};
+use super::super::shard::{Actions, LogState, Persist, Position, ShareShard, Start};
 use super::super::window::Owner;
 use crate::config::BrokerConfig;
 use crate::config::group::GroupConfig;
@@ -63,7 +63,7 @@ impl Harness {
             answers: BTreeMap::new(),
             waiters: 0,
         };
-        harness.run(|shard, key, now, actions| shard.start_at(key, (0, 0, false), WaiterId::NOBODY, now, actions));
+        harness.run(|shard, key, now, actions| shard.start_at(key, Start::default(), WaiterId::NOBODY, now, actions));
         harness.sync(usize::MAX);
         harness
     }

@@ -2,8 +2,11 @@
 //!
 //! No marker would ever come, and readers of committed records would stand before them for good. A power cut leaves one when
 //! it keeps unacknowledged records but not their partition's addition (invariant 14), and Kafka's directory may bring some along.
+//!
+//! Earlier releases acknowledged a transaction in a producer's last epoch without writing its markers. It ends as the
+//! coordinator's log says.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::TransactionCoordinator;
@@ -41,9 +44,13 @@ impl TransactionCoordinator {
     pub(super) fn abort_hanging(&self) {
         // Before the shards are asked: they know of a transaction before a partition does.
         let open = Open::all(&self.writer.topics);
-        let mut known = BTreeMap::new();
+        let (mut known, mut committed) = (BTreeMap::new(), BTreeSet::new());
         for shard in self.shards() {
-            if shard.ask(|core, _| known.extend(core.awaiting_markers())).is_err() {
+            let read = shard.ask(|core, _| {
+                known.extend(core.awaiting_markers());
+                committed.extend(core.final_commits());
+            });
+            if read.is_err() {
                 return;
             }
         }
@@ -55,9 +62,14 @@ impl TransactionCoordinator {
             // Looked at behind the shards: one that they have ended meanwhile has its marker by now.
             if !is_known && Open::of(&one.partition).any(|now| now.first_offset == one.first_offset) {
                 let Open { producer, first_offset, .. } = one;
-                tracing::warn!(%topic, partition, producer_id = producer.id, first_offset, "aborting a hanging transaction that is unknown to the coordinator");
-                if let Err(error) = self.writer.abort_unknown(&one.partition, producer) {
-                    tracing::warn!(%topic, partition, %error, "cannot abort the hanging transaction; it stays open until the broker restarts");
+                let commit = producer.epoch == i16::MAX && committed.contains(&producer.id);
+                let what = match commit {
+                    true => "writing the missing marker of a committed transaction",
+                    false => "aborting a hanging transaction that is unknown to the coordinator",
+                };
+                tracing::warn!(%topic, partition, producer_id = producer.id, first_offset, "{what}");
+                if let Err(error) = self.writer.end_unknown(&one.partition, producer, commit) {
+                    tracing::warn!(%topic, partition, %error, "cannot end the hanging transaction; it stays open until the broker restarts");
                 }
             }
         }

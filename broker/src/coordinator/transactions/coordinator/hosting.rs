@@ -35,7 +35,7 @@ impl Shard for TransactionShard {
     type Persist = Persist;
     type Effect = Effect;
 
-    /// `transaction.remove.expired.transaction.cleanup.interval.ms`, Kafka's default.
+    /// Ids expire at their own time. This check covers a wall clock that was set forward.
     const LOOK_THROUGH: Duration = Duration::from_secs(3600);
 
     /// Whoever asks wants something written down, and what was decided could not be carried through.
@@ -58,10 +58,13 @@ impl Shard for TransactionShard {
 
     fn tick(&mut self, now: Moment, actions: &mut Vec<Action>) {
         self.tick(now, actions);
+        if self.expiry_at().is_some_and(|at| at <= now.monotonic) {
+            self.expire(now, actions);
+        }
     }
 
     fn next_deadline(&self) -> Option<MonotonicMs> {
-        self.next_deadline()
+        self.next_deadline().into_iter().chain(self.expiry_at()).min()
     }
 
     fn look_through(&mut self, now: Moment, actions: &mut Vec<Action>) {

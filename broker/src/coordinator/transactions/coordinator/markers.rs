@@ -84,15 +84,16 @@ impl MarkerWriter {
         Partition::show_committed(&committed);
     }
 
-    /// Aborts a transaction that no shard knows. The marker has the next epoch: its producer must not go on in it.
-    pub(super) fn abort_unknown(
+    /// Ends a transaction that no shard has open. The marker has the next epoch: its producer must not go on in it.
+    pub(super) fn end_unknown(
         &self,
         partition: &Arc<Partition>,
         producer: ProducerIdentity,
+        commit: bool,
     ) -> Result<(), AppendError> {
         let fencing = ProducerIdentity { epoch: producer.epoch.saturating_add(1), ..producer };
-        let next_offset = self.append(partition, fencing, false, true)?;
-        self.when_durable(partition, next_offset, (producer.id, false), drop);
+        let next_offset = self.append(partition, fencing, commit, true)?;
+        self.when_durable(partition, next_offset, (producer.id, commit), drop);
         Ok(())
     }
 

@@ -106,6 +106,8 @@ impl TransactionShard {
             Err(ErrorCode::ProducerFenced)
         } else if transaction.state.is_prepared() {
             Err(ErrorCode::ConcurrentTransactions)
+        } else if transaction.has_marker_epoch() && transaction.state != TransactionState::Ongoing {
+            Err(ErrorCode::ProducerFenced)
         } else {
             Ok(transaction)
         }

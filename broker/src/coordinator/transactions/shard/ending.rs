@@ -72,6 +72,8 @@ fn judge(transaction: &Transaction, end: &End) -> Result<Next, ErrorCode> {
     let is_told_before = is_retry || !bumps_epochs;
     match (transaction.state, end.commit) {
         (Ongoing, _) => Ok(Next::Decide),
+        // A timeout has taken the last epoch, so the producer needs another id to continue with.
+        (CompleteAbort, false) if bumps_epochs && transaction.has_marker_epoch() => Ok(Next::Decide),
         (PrepareCommit, true) | (PrepareAbort, false) if is_told_before => Ok(Next::Wait),
         (CompleteCommit, true) | (CompleteAbort, false) if is_told_before => Ok(Next::Done),
         // Nothing was written since: there is nothing to abort, but the epoch is over all the same.

@@ -1,6 +1,7 @@
 //! What administrators ask, and ids that are forgotten.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::super::action::{Action, Persist, Then};
 use super::super::event::TopicPartition;
@@ -9,10 +10,12 @@ use super::super::state::TransactionState;
 use super::super::transaction::Transaction;
 use super::TransactionShard;
 use crate::accounting::Charge;
-use crate::coordinator::runtime::moment::Moment;
+use crate::coordinator::runtime::moment::{Moment, MonotonicMs};
 
 /// Ids forgotten at one look; the next one goes on.
 const FORGOTTEN_MAX: usize = 1_000;
+/// The shortest time between two searches for expired ids. A search visits every id, so each id adds a millisecond.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An id as a list shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,10 +50,20 @@ impl TransactionShard {
     /// Each partition that is to get a marker, with its producer's id; and the highest epoch that its records can have.
     pub(crate) fn awaiting_markers(&self) -> impl Iterator<Item = ((i64, TopicPartition), i16)> {
         self.transactions.values().flat_map(|one| {
-            let is_bumped = one.bumps_epochs() && one.state != TransactionState::Ongoing;
+            let is_bumped = one.bumps_epochs() && one.state != TransactionState::Ongoing && !one.has_marker_epoch();
             let epoch = one.producer().epoch - i16::from(is_bumped);
             one.partitions.keys().map(move |partition| ((one.producer_id, partition.clone()), epoch))
         })
+    }
+
+    /// The producer ids whose epochs are used up, and whose last transaction was committed.
+    pub(crate) fn final_commits(&self) -> impl Iterator<Item = i64> {
+        self.final_outcomes.iter().filter(|(_, is_commit)| **is_commit).map(|(producer_id, _)| *producer_id)
+    }
+
+    /// When [`TransactionShard::expire`] is next to be called.
+    pub(crate) fn expiry_at(&self) -> Option<MonotonicMs> {
+        self.expiry_at
     }
 
     /// Whether what is known of an id, or of all, may not be durable yet.
@@ -75,10 +88,16 @@ impl TransactionShard {
             let number = self.last_number;
             if let Some(transaction) = self.transactions.get_mut(&transactional_id) {
                 transaction.last_number = number;
+                transaction.release_charge();
             }
             let record = TransactionRecord { transactional_id: Arc::clone(&transactional_id), value: None };
             let (then, _charge) = (Then::Nothing, Charge::default());
             actions.push(Action::Persist(Persist { transactional_id, number, record, then, _charge }));
         }
+        let idle = self.transactions.values().filter(|transaction| transaction.state.is_idle());
+        let oldest = idle.map(|transaction| transaction.updated_ms).fold(now.wall_ms, i64::min);
+        let remaining = Duration::from_millis(oldest.saturating_sub(oldest_kept).max(0).unsigned_abs());
+        let interval = EXPIRY_INTERVAL + Duration::from_millis(self.transactions.len() as u64);
+        self.expiry_at = Some(now.monotonic.after(remaining.max(interval)));
     }
 }

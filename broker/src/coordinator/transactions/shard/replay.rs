@@ -23,6 +23,7 @@ impl TransactionShard {
                     value.state = TransactionState::Ongoing;
                 }
                 let transaction = Transaction::from_value(value).charged(&record.transactional_id, &self.limits.memory);
+                self.final_outcomes.extend(transaction.final_outcome());
                 self.transactions.insert(record.transactional_id, transaction);
             }
             _ => {
@@ -48,5 +49,6 @@ impl TransactionShard {
             }
             self.schedule(&transactional_id);
         }
+        self.expire(now, actions);
     }
 }

@@ -191,3 +191,26 @@ fn a_transaction_is_of_the_kind_its_end_says() {
     assert_eq!(harness.add(next, Protocol::EpochBump, &[orders(0)]), Answer::Added);
     assert_eq!(harness.end(next, Classic, true), Answer::Producer(next));
 }
+
+#[test]
+fn a_producer_whose_last_epoch_timed_out_continues_under_a_new_id() {
+    for are_markers_prompt in [true, false] {
+        let producer = identity(7, LAST_EPOCH);
+        let mut harness = Harness::reading([written(producer, TransactionState::Empty)]);
+        harness.add(producer, EpochBump, &[orders(0)]);
+        harness.are_markers_prompt = are_markers_prompt;
+        harness.pass(std::time::Duration::from_secs(3600));
+        if !are_markers_prompt {
+            let waiter = harness.begin_end(producer, EpochBump, false);
+            harness.are_markers_prompt = true;
+            harness.write_markers();
+            assert_eq!(harness.answer(waiter), Some(Answer::NeedsProducerId));
+        }
+        // An earlier release gave this epoch out.
+        assert_eq!(harness.add(identity(7, i16::MAX), EpochBump, &[orders(0)]), refused(ErrorCode::ProducerFenced));
+        assert_eq!(harness.end(producer, EpochBump, true), refused(ErrorCode::InvalidTxnState));
+        let next = Answer::Producer(identity(FIRST_PRODUCER_ID, 0));
+        assert_eq!(harness.end(producer, EpochBump, false), next);
+        assert_eq!(harness.recover(producer), next);
+    }
+}

@@ -95,7 +95,9 @@ impl Producer {
         is_epoch_bumped: bool,
         coordinator_epoch: i32,
     ) -> Result<(), MarkerError> {
-        if epoch < self.epoch || (is_epoch_bumped && epoch == self.epoch) {
+        // Earlier releases let a transaction begin in the last epoch, and its marker can have no higher one.
+        let is_in_last_epoch = epoch == i16::MAX && self.open_transaction.is_some();
+        if epoch < self.epoch || (is_epoch_bumped && epoch == self.epoch && !is_in_last_epoch) {
             return Err(MarkerError::StaleEpoch { epoch, current: self.epoch });
         }
         if coordinator_epoch < self.coordinator_epoch {

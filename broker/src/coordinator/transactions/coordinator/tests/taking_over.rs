@@ -12,14 +12,8 @@ use super::super::super::state::TransactionState::{self, Ongoing, PrepareAbort, 
 use super::node::{ID, Node, ORDERS, batch};
 use crate::storage::disk::SimulatedDisk;
 
-/// A node whose logs hold a transaction of producer 7, epoch 3, over all partitions, and how it stands.
-async fn left(state: TransactionState, epoch: i16, version: i16) -> Node {
-    let node = Node::open(&SimulatedDisk::new(), 9);
-    for partition in &node.orders {
-        let batch = batch(ProducerIdentity { id: 7, epoch: 3 }, 0, 1);
-        partition.append(&batch, BatchHeader::parse(&batch).expect("is whole")).expect("appends");
-    }
-    let value = TransactionValue {
+fn value(state: TransactionState, epoch: i16, version: i16) -> TransactionValue {
+    TransactionValue {
         producer_id: 7,
         // As Kafka has it.
         previous_producer_id: 7,
@@ -29,12 +23,27 @@ async fn left(state: TransactionState, epoch: i16, version: i16) -> Node {
         state,
         partitions: (0..3).map(|index| (Arc::from(ORDERS), index)).collect(),
         started_ms: 1,
-        updated_ms: 1,
+        updated_ms: crate::clock::now_ms(),
         version,
-    };
-    let record = TransactionRecord { transactional_id: Arc::from(ID), value: Some(value) };
+    }
+}
+
+/// A node whose logs hold a transaction of producer 7, epoch 3, over all partitions, and how it stands.
+async fn left(state: TransactionState, epoch: i16, version: i16) -> Node {
+    left_with(3, &[value(state, epoch, version)]).await
+}
+
+async fn left_with(epoch: i16, values: &[TransactionValue]) -> Node {
+    let node = Node::open(&SimulatedDisk::new(), 9);
+    for partition in &node.orders {
+        let batch = batch(ProducerIdentity { id: 7, epoch }, 0, 1);
+        partition.append(&batch, BatchHeader::parse(&batch).expect("is whole")).expect("appends");
+    }
     let mut builder = BatchBuilder::new(Compression::None);
-    builder.push(&encode(&record).expect("is written"));
+    for value in values {
+        let record = TransactionRecord { transactional_id: Arc::from(ID), value: Some(value.clone()) };
+        builder.push(&encode(&record).expect("is written"));
+    }
     let batch = builder.build(None).expect("builds");
     let appended = node.state.append(&batch, BatchHeader::parse(&batch).expect("is whole")).expect("appends");
     let (tell, told) = tokio::sync::oneshot::channel();
@@ -94,6 +103,25 @@ async fn a_transaction_kafka_left_open_is_aborted_for_who_takes_over() {
         node.until_stable("before the answer").await;
         assert!((0..3).all(|index| node.committed(index).is_empty()));
         assert_eq!(node.add(producer, Protocol::EpochBump, [1]).await, Ok(Answer::Added));
+        node.end();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_in_the_last_epoch_ends_as_its_producer_was_told() {
+    use TransactionState::{CompleteAbort, CompleteCommit};
+    let decided = |state| TransactionValue { next_producer_id: 8, ..value(state, i16::MAX, 2) };
+    let later = |state, epoch| TransactionValue { producer_id: 8, partitions: Vec::new(), ..value(state, epoch, 2) };
+    for (log, values) in [
+        (vec![decided(PrepareCommit)], vec![1]),
+        (vec![decided(PrepareAbort), decided(PrepareCommit), later(CompleteAbort, 5)], vec![1]),
+        (vec![later(CompleteCommit, 0)], vec![1]),
+        (vec![decided(PrepareAbort), later(CompleteCommit, 5)], vec![]),
+    ] {
+        let node = left_with(i16::MAX, &log).await;
+        node.lead().await;
+        node.until_stable("after taking over").await;
+        assert!((0..3).all(|index| node.committed(index) == values), "{log:?}");
         node.end();
     }
 }
