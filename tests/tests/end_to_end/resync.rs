@@ -110,9 +110,9 @@ async fn a_table_without_a_topic_completes_its_resynchronization() -> Result<()>
     setup.run("CREATE PUBLICATION pillion_tables FOR ALL TABLES").await?;
     let mut running = setup.start().await?;
     setup.run("CREATE TABLE empty (id int PRIMARY KEY, n int)").await?;
-    until_logged(&running, "snapshot completed table=public.empty").await?;
+    until_logged(&running, r#""snapshot completed","rows":0"#).await?;
     setup.run("ALTER TABLE empty RENAME n TO m").await?;
-    until_logged(&running, &format!("{FRESH} table=public.empty")).await?;
+    until_logged(&running, FRESH).await?;
     running.terminate().await
 }
 

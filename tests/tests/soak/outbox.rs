@@ -9,8 +9,8 @@ use tokio_postgres::Client;
 
 use crate::ledger;
 
-const INSERT: &str = "INSERT INTO outbox (aggregatetype, aggregateid, type, payload) \
-    SELECT 'soak', 'key', 'Counted', to_jsonb(nextval('serial')) FROM generate_series(1, 5)";
+const INSERT: &str = "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload) \
+    SELECT gen_random_uuid(), 'soak', 'key', 'Counted', to_jsonb(nextval('serial')) FROM generate_series(1, 5)";
 const TOPIC: &str = "outbox.event.soak";
 
 pub(crate) struct Outbox {
