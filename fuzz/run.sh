@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Builds the fuzz targets and runs each for FUZZ_SECONDS (60), as many at a time as there are processors. `make fuzz`.
 #
-#   FUZZ_TARGETS="frames batches"   only these; otherwise all
+#   FUZZ_TARGETS="requests batches" only these; otherwise all
 #   FUZZ_JOBS=2                     so many at a time
 #
 # What a target has learnt stays in BUILD/fuzz/corpus/TARGET; an input that broke it in BUILD/fuzz/found/TARGET, from
