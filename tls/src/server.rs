@@ -8,7 +8,7 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ServerSessionMemoryCache, WebPkiClientVerifier};
 
 use crate::reloading::{Loader, Reloading};
-use crate::trust::Trust;
+use crate::trust::{MARK_AS_CA, Trust};
 use crate::verifier::ClientVerifier;
 use crate::{CertificateInfo, KeyStore, Protocols, TlsError, TrustStore, key_store};
 
@@ -78,9 +78,17 @@ impl ServerSettings {
             let reason = "client certificates cannot be verified without CA certificates; set ssl.truststore.location";
             return Err(TlsError::invalid("ssl.client.auth", reason));
         };
-        let trust = Trust::parse(store, content)?;
+        let trust = Trust::parse(store, content)?.for_clients();
         if let Some(problem) = &trust.skipped {
             tracing::warn!("a certificate of the trust store is ignored: {problem}");
+        }
+        let unmarked = trust.unmarked();
+        if !unmarked.is_empty() {
+            tracing::warn!(
+                subjects = ?unmarked,
+                "a certificate of the trust store is not marked as a CA's, so it admits only the client that presents \
+                 it. {MARK_AS_CA}"
+            );
         }
         Ok(Arc::new(ClientVerifier::new(trust, self.client_auth == ClientAuth::Required)))
     }

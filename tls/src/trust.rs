@@ -11,6 +11,10 @@ use x509_parser::x509::X509Version;
 use crate::algorithms::{VERIFYING_BITS_MAX, unsupported_key};
 use crate::{ErrorKind, TlsError, TrustStore};
 
+/// The fix for a CA certificate that is not marked as one. It keeps the name and the key, so issued certificates stay valid.
+pub(crate) const MARK_AS_CA: &str = "If it is a CA's, replace it with the output of `openssl x509 -in ca.pem -signkey \
+    ca.key -days 3650 -extfile FILE`, where FILE has the line basicConstraints=critical,CA:TRUE";
+
 /// CA certificates, and certificates that a peer may present as they are.
 #[derive(Debug, Clone)]
 pub struct Trust {
@@ -60,6 +64,36 @@ impl Trust {
         Ok(trust)
     }
 
+    /// The trust for verifying clients, whose names are user names. A self-signed certificate of version 1 may be a
+    /// client's own, so here it issues no others.
+    pub(crate) fn for_clients(mut self) -> Self {
+        let is_marked = |der: &&CertificateDer<'_>| {
+            x509_parser::parse_x509_certificate(der).is_ok_and(|(_, it)| it.version() != X509Version::V1 && is_ca(&it))
+        };
+        self.roots = RootCertStore::empty();
+        self.roots.add_parsable_certificates(self.listed.iter().filter(is_marked).cloned());
+        self
+    }
+
+    /// The certificates of the store.
+    pub(crate) fn certificates(&self) -> impl Iterator<Item = X509Certificate<'_>> {
+        self.listed.iter().filter_map(|der| Some(x509_parser::parse_x509_certificate(der).ok()?.1))
+    }
+
+    /// The certificates of the store that vouch only for themselves.
+    pub(crate) fn non_issuers(&self) -> impl Iterator<Item = X509Certificate<'_>> {
+        self.certificates().filter(|certificate| {
+            let mut names = self.roots.roots.iter().map(|root| DistinguishedName::in_sequence(&root.subject));
+            !names.any(|name| name.as_ref() == certificate.subject().as_raw())
+        })
+    }
+
+    /// The subjects of the self-signed [`Self::non_issuers`] that do not state whether they are a CA's.
+    pub(crate) fn unmarked(&self) -> Vec<String> {
+        let is_unmarked = |it: &X509Certificate<'_>| is_self_issued(it) && matches!(it.basic_constraints(), Ok(None));
+        self.non_issuers().filter(is_unmarked).map(|certificate| certificate.subject().to_string()).collect()
+    }
+
     fn add_issuer(&mut self, der: &CertificateDer<'static>) -> Result<(), String> {
         const CORRUPT: &str = "a certificate is not valid X.509; the content is corrupt";
         let (_, certificate) = x509_parser::parse_x509_certificate(der).map_err(|_| CORRUPT)?;
@@ -82,15 +116,17 @@ impl Trust {
     }
 }
 
-/// Version 1 has no extensions, so there a self-signed certificate counts as a CA's.
+pub(crate) fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
+    certificate.subject().as_raw() == certificate.issuer().as_raw()
+}
+
+/// Version 1 has no extensions, so there a self-signed certificate counts as a CA's, except [`Trust::for_clients`].
 fn is_ca(certificate: &X509Certificate<'_>) -> bool {
     let (Ok(constraints), Ok(usage)) = (certificate.basic_constraints(), certificate.key_usage()) else { return false };
     match (constraints, usage.map(|usage| usage.value.key_cert_sign())) {
         (_, Some(false)) => false,
         (Some(constraints), _) => constraints.value.ca,
         (None, Some(true)) => true,
-        (None, None) => {
-            certificate.version() == X509Version::V1 && certificate.subject().as_raw() == certificate.issuer().as_raw()
-        }
+        (None, None) => certificate.version() == X509Version::V1 && is_self_issued(certificate),
     }
 }

@@ -29,7 +29,7 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::nom::Parser;
 use x509_parser::x509::X509Version;
 
-use crate::trust::Trust;
+use crate::trust::{MARK_AS_CA, Trust, is_self_issued};
 
 #[derive(Clone, Copy)]
 enum Peer {
@@ -79,10 +79,18 @@ impl ServerCertVerifier for Verifier {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let Some(trust) = &self.trust else { return Ok(ServerCertVerified::assertion()) };
-        verify_without_chain(trust, certificate, intermediates, Peer::Server, now).unwrap_or_else(|| {
-            let parsed = ParsedCertificate::try_from(certificate)?;
-            verify_server_cert_signed_by_trust_anchor(&parsed, &trust.roots, intermediates, now, self.algorithms.all)
-        })?;
+        verify_without_chain(trust, certificate, intermediates, Peer::Server, now)
+            .unwrap_or_else(|| {
+                let parsed = ParsedCertificate::try_from(certificate)?;
+                verify_server_cert_signed_by_trust_anchor(
+                    &parsed,
+                    &trust.roots,
+                    intermediates,
+                    now,
+                    self.algorithms.all,
+                )
+            })
+            .map_err(|error| explained(error, trust, certificate, intermediates))?;
         if self.checks_host_name {
             verify_host(trust, certificate, intermediates, host)?;
         }
@@ -150,6 +158,7 @@ impl ClientCertVerifier for ClientVerifier {
             (None, Some(chains)) => chains.verify_client_cert(certificate, intermediates, now),
             (None, None) => Err(CertificateError::UnknownIssuer.into()),
         }
+        .map_err(|error| explained(error, &self.trust, certificate, intermediates))
     }
 
     fn verify_tls12_signature(
@@ -186,6 +195,31 @@ fn parse<'a>(der: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, Error> 
     }
 }
 
+/// A refusal whose message continues the words "the peer's certificate".
+fn refusal(problem: String) -> CertificateError {
+    CertificateError::Other(OtherError(Arc::new(std::io::Error::other(problem))))
+}
+
+/// Adds the reason and the fix to the error for an unknown issuer that is in the trust store, but may not issue.
+fn explained(error: Error, trust: &Trust, der: &CertificateDer<'_>, intermediates: &[CertificateDer<'_>]) -> Error {
+    if error != CertificateError::UnknownIssuer.into() {
+        return error;
+    }
+    let problem = std::iter::once(der).chain(intermediates).find_map(|der| {
+        let presented = parse(der).ok()?;
+        let trusted = trust.non_issuers().find(|trusted| trusted.subject().as_raw() == presented.issuer().as_raw())?;
+        let name = trusted.subject().to_string();
+        Some(if is_self_issued(&presented) {
+            format!(
+                "differs from the trusted one for {name:?}; if it was renewed, put the new one into the trust store"
+            )
+        } else {
+            format!("is issued by {name:?}, whose trusted certificate is not marked as a CA's. {MARK_AS_CA}")
+        })
+    });
+    problem.map_or(error, |problem| refusal(problem).into())
+}
+
 /// A certificate of version 1. One with extensions is malformed, and they would not be enforced.
 fn version_1<'a>(der: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
     let (rest, certificate) = X509CertificateParser::new().with_deep_parse_extensions(false).parse(der).ok()?;
@@ -205,23 +239,26 @@ fn verify_without_chain(
         return Some(parse(der).and_then(|certificate| verify_use(&certificate, peer, now)));
     }
     let certificate = version_1(der)?;
-    Some(verify_issuer(trust, &certificate, intermediates).and_then(|()| verify_use(&certificate, peer, now)))
+    Some(verify_issuer(trust, &certificate, intermediates, now).and_then(|()| verify_use(&certificate, peer, now)))
 }
 
 /// Checks the validity period and the extended key usage.
 fn verify_use(certificate: &X509Certificate<'_>, peer: Peer, now: UnixTime) -> Result<(), Error> {
-    let (validity, now) = (certificate.validity(), i64::try_from(now.as_secs()).unwrap_or(i64::MAX));
     let usage = certificate.extended_key_usage().map_err(|_| CertificateError::BadEncoding)?;
     let is_allowed = usage.is_none_or(|usage| match peer {
         Peer::Server => usage.value.server_auth,
         Peer::Client => usage.value.client_auth,
     });
+    verify_period(certificate, now)?;
+    if is_allowed { Ok(()) } else { Err(CertificateError::InvalidPurpose.into()) }
+}
+
+fn verify_period(certificate: &X509Certificate<'_>, now: UnixTime) -> Result<(), Error> {
+    let (validity, now) = (certificate.validity(), i64::try_from(now.as_secs()).unwrap_or(i64::MAX));
     if now < validity.not_before.timestamp() {
         Err(CertificateError::NotValidYet.into())
     } else if now > validity.not_after.timestamp() {
         Err(CertificateError::Expired.into())
-    } else if !is_allowed {
-        Err(CertificateError::InvalidPurpose.into())
     } else {
         Ok(())
     }
@@ -232,6 +269,7 @@ fn verify_issuer(
     trust: &Trust,
     certificate: &X509Certificate<'_>,
     intermediates: &[CertificateDer<'_>],
+    now: UnixTime,
 ) -> Result<(), Error> {
     let unsupported = || CertificateError::Other(OtherError(Arc::new(webpki::Error::UnsupportedCertVersion)));
     let declared = &certificate.signature_algorithm;
@@ -252,12 +290,21 @@ fn verify_issuer(
         if DistinguishedName::in_sequence(&root.subject).as_ref() != certificate.issuer().as_raw() {
             continue;
         }
+        let key = webpki::spki_for_anchor(root);
+        let is_current = |issuer: X509Certificate<'_>| {
+            issuer.subject().as_raw() == certificate.issuer().as_raw()
+                && issuer.public_key().raw == key.as_ref()
+                && verify_period(&issuer, now).is_ok()
+        };
         if root.name_constraints.is_some() {
             error = unsupported();
-        } else if is_signed(&webpki::spki_for_anchor(root), &candidates, signed, signature) {
+        } else if !is_signed(&key, &candidates, signed, signature) {
+            error = CertificateError::BadSignature;
+        } else if trust.listed.is_empty() || trust.certificates().any(is_current) {
             return Ok(());
         } else {
-            error = CertificateError::BadSignature;
+            error =
+                refusal("is signed by a CA certificate that has expired or is not valid yet; renew that one".into());
         }
     }
     Err(error.into())

@@ -164,6 +164,29 @@ fn a_version_1_certificate_needs_a_strong_signature_of_a_trusted_ca() {
 }
 
 #[test]
+fn a_self_signed_version_1_certificate_issues_no_client_certificate() {
+    assert_eq!(accepts(&fixture("v1-self-signed.pem"), &version_1("v1-of-v1.pem")), [true, false]);
+}
+
+#[test]
+fn a_version_1_certificate_of_an_expired_ca_is_refused() {
+    assert_eq!(accepts(&fixture("expired-ca.pem"), &version_1("v1-of-expired-ca.pem")), [false; 2]);
+}
+
+#[test]
+fn a_refusal_explains_why_a_trusted_certificate_does_not_vouch_for_the_peer() {
+    let unmarked = issue("localhost", None, plain);
+    let verifier = Verifier::new(Trust::load(&trust_store(&unmarked.pem)).unwrap(), false);
+    for (peer, words) in
+        [(issue("other", Some(&unmarked), plain), "`openssl x509 "), (issue("localhost", None, plain), "renewed")]
+    {
+        let (identity, host) = (key_store(&peer.pem).load().unwrap(), "localhost".try_into().unwrap());
+        let error = verifier.verify_server_cert(&identity.chain()[0], &[], &host, &[], UnixTime::now()).unwrap_err();
+        assert!(error.to_string().contains(words), "{error}");
+    }
+}
+
+#[test]
 fn the_common_name_counts_only_without_dns_names_and_name_constraints() {
     let authority = issue("ca", None, ca);
     let is_for = |trusted: &str, pem: &str, host| accepts_with_key(trusted, pem, pem, host)[0];

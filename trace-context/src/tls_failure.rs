@@ -98,6 +98,8 @@ fn certificate_problem(error: &CertificateError) -> String {
              reissue it with {REISSUE}"
             )
         }
+        // Pillion's own verifier describes its refusals.
+        Other(other) if other.0.is::<io::Error>() => other.0.to_string(),
         Other(other) if words(&other.0) == "unsupported cert version" => format!(
             "has X.509 version 1, which is not supported here. Reissue it with {REISSUE}, where FILE has the line \
              subjectAltName=DNS:HOST"

@@ -46,17 +46,16 @@ fn text(error: &rustls::Error) -> &'static str {
     }
 }
 
+/// It omits a fix that the message of [`TlsFailure`] has, because both are printed.
 fn of_certificate(error: &CertificateError) -> &'static str {
     match error {
         CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => {
             "the broker's certificate is for another host; use a host name that the certificate lists (in \
              advertised.listeners too), or set ssl.endpoint.identification.algorithm=none"
         }
-        CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-            "the broker's certificate has expired; renew it"
-        }
+        CertificateError::Expired | CertificateError::ExpiredContext { .. } => "the broker's certificate has expired",
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-            "the broker's certificate is not valid yet; check this machine's clock"
+            "the broker's certificate is not valid yet"
         }
         CertificateError::BadSignature => {
             "the broker's certificate is not signed by the trusted CA of that name; ssl.ca.location may contain an outdated CA certificate"
