@@ -179,7 +179,7 @@ async fn a_replica_set_is_secured_member_by_member_without_losing_a_client() -> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_followers_users_file_creates_users_but_changes_no_password() -> Result<()> {
+async fn an_edit_of_a_followers_users_file_takes_effect() -> Result<()> {
     let mut set = Deployment::start(2).await?;
     let follower = set.restart_order().await?[0];
     set.command("security init secure").succeed().await?;
@@ -188,8 +188,11 @@ async fn a_followers_users_file_creates_users_but_changes_no_password() -> Resul
     set.restart(follower, BOTH).await?;
     wait_for("the login of admin", || async { Ok(set.secured(follower, "topic list").succeed().await.ok()) }).await?;
 
-    std::fs::write(set.home.path().join("secure/users.txt"), "admin=outdated\nnew=password\n")?;
+    std::fs::write(set.home.path().join("secure/users.txt"), "admin=rotated\nnew=password\n")?;
     set.nodes[follower].running.as_ref().context("it runs")?.signal(rustix::process::Signal::HUP)?;
-    let users = || async { Ok(set.secured(follower, "user list").succeed().await?.contains("new").then_some(())) };
-    wait_for("the new user", users).await.with_context(|| set.logs())
+    let users = || async {
+        let listed = set.secured(follower, "user list -X sasl.password=rotated").succeed().await;
+        Ok(listed.ok().filter(|users| users.contains("new")))
+    };
+    wait_for("the new user", users).await.map(drop).with_context(|| set.logs())
 }

@@ -1,36 +1,35 @@
 //! Creates and deletes the SCRAM users of `sasl.scram.users` and `sasl.scram.users.file`.
 //!
-//! The catalogue keeps a salted hash of the password that was last applied for each user, and an entry is applied only
-//! if its password differs from it. So a restart does not undo a change or a deletion through the API, and a new
-//! password in the configuration still takes effect. A follower offers the leader only the users that were never applied,
-//! because its file may be older than the leader's.
+//! Only an edit of a node's own list has an effect. The catalogue remembers each node's entries as salted hashes, so a
+//! list that merely differs from the stored users changes nothing: not after a change through the API, and not when a
+//! member with an older list is elected. A setting without entries counts as missing, which is no edit either.
 //!
-//! The catalogue also keeps the setting that listed each user. A user whose entry leaves that setting is deleted. Without
-//! the setting its users stay, because it may have been given only for the first start. A deleted user's hash stays too,
-//! so that no follower offers it again.
+//! A follower decides what its edits are, because only it has its passwords, and offers the result to the leader.
 
-use std::collections::{BTreeMap, HashMap};
+mod history;
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::Path;
 
+use bytes::Bytes;
 use pillion_wire::Message;
 
 use super::SecurityConfigError;
-use super::credentials::{CredentialRecord, Credentials, Edit, SALT_BYTES};
+use super::credentials::{CredentialRecord, Credentials, Edit};
 use super::error::read_file;
-use super::plain::{PLACEHOLDER, is_placeholder};
-use super::scram::{ITERATIONS_MIN, ScramMechanism};
+use super::plain::{PLACEHOLDER, VARIABLE, has_variable, is_placeholder};
+use super::scram::ScramMechanism;
 use crate::config::{BrokerConfig, SecurityProtocol};
 use crate::metadata::catalogue::{Catalogue, CatalogueError};
+use history::{Decision, History, State};
 
 const APPLIED_PREFIX: &str = "scram-bootstrap/";
-const SOURCE_PREFIX: &str = "scram-source/";
+const HISTORY_PREFIX: &str = "scram-history/";
 const LIST_KEY: &str = "sasl.scram.users";
 const FILE_KEY: &str = "sasl.scram.users.file";
-/// The source of a user that was deleted with its entry.
-const REMOVED: &str = "";
 const FILE_BYTES_MAX: usize = 256 << 10;
 /// The most users in one [`Offer`].
-const OFFERED_MAX: usize = 64;
+const OFFERED_MAX: usize = 512;
 
 /// The configured users.
 #[derive(Clone, Default)]
@@ -40,38 +39,39 @@ pub(crate) struct Users {
     pub(super) warnings: Vec<String>,
     /// The setting that lists each user.
     sources: BTreeMap<String, &'static str>,
-    /// The settings that are set, even if they list nobody.
+    /// The settings that have entries.
     settings: Vec<&'static str>,
     /// Whether listeners offer PLAIN and none offers SCRAM, so that a stored credential opens only the web console.
     is_plain_only: bool,
+    node_id: i32,
 }
 
-/// The setting that listed a user.
-#[derive(Debug, Clone, PartialEq, Message)]
-#[message(versions = "0", flexible = "0+")]
-struct SourceRecord {
-    setting: String,
-}
-
-/// A follower's request to the leader to create users. It holds no password.
+/// A follower's request to the leader to apply the edits of its list. It holds no password.
 #[derive(Clone, Message)]
 #[message(versions = "0", flexible = "0+")]
 pub(crate) struct Offer {
-    users: Vec<HashedUser>,
+    updates: Vec<Update>,
 }
 
+/// A [`Decision`] that changes something. It is valid while the user's revision and applied hash are those it saw.
 #[derive(Clone, Message)]
 #[message(versions = "0", flexible = "0+")]
-struct HashedUser {
+struct Update {
     name: String,
-    sha256: CredentialRecord,
-    sha512: CredentialRecord,
+    applied_salt: Bytes,
+    history: History,
+    credentials: Vec<CredentialRecord>,
+    removes: bool,
 }
+
+/// A warning about a user.
+type Warning = (String, &'static str);
 
 impl Users {
     /// Reads both settings. Blocks.
     pub(crate) fn load(config: &BrokerConfig) -> Result<Self, SecurityConfigError> {
-        let (settings, mut users) = (config.authentication.global(), Self::default());
+        let (settings, mut users) =
+            (config.authentication.global(), Self { node_id: config.node_id, ..Self::default() });
         if let Some((key, list)) = settings.entry(LIST_KEY) {
             users.add(list.split(','), key, "entry")?;
             users.attribute_to(LIST_KEY);
@@ -93,6 +93,9 @@ impl Users {
 
     /// Records `setting` as the source of the users that have none yet.
     fn attribute_to(&mut self, setting: &'static str) {
+        if self.passwords.len() == self.sources.len() {
+            return self.warnings.push(format!("{setting} has no entries, so it is ignored and deletes no user"));
+        }
         self.settings.push(setting);
         for user in self.passwords.keys() {
             self.sources.entry(user.clone()).or_insert(setting);
@@ -136,80 +139,74 @@ impl Users {
     }
 
     /// Applies the entries that are new, changed or removed. A failure is logged, because the broker must start on a
-    /// full disk. In a replica set, only the serving leader applies them. Blocks.
+    /// full disk. A follower uses [`Self::offer`] for its edits. Blocks.
     pub(crate) fn apply(&self, credentials: &Credentials, catalogue: &Catalogue) {
-        if catalogue.accepts_writes()
-            && let Err(error) = self.try_apply(credentials, catalogue)
-        {
+        if let Err(error) = self.try_apply(credentials, catalogue) {
             tracing::error!(%error, "cannot store the users of sasl.scram.users; they are applied at the next start");
         }
     }
 
     fn try_apply(&self, credentials: &Credentials, catalogue: &Catalogue) -> Result<(), CatalogueError> {
-        let (mut edit, applied) = (credentials.edit(), applied(catalogue)?);
-        let sources: HashMap<String, SourceRecord> = catalogue.entries(SOURCE_PREFIX)?.into_iter().collect();
-        let source = |user: &str| sources.get(user).map(|source| source.setting.as_str());
-        let removed = applied.iter().filter(|(user, marker)| self.is_removed(user, source(user), marker, credentials));
-        let removed: Vec<_> = removed.map(|(user, _)| user).collect();
-        if !removed.is_empty() {
-            let deletions = |user: &&String| ScramMechanism::ALL.map(|mechanism| (mechanism, (*user).clone(), None));
-            edit.commit(catalogue, removed.iter().flat_map(deletions).collect())?;
-            tracing::info!(users = ?removed, "deleted the SCRAM users that were removed from the configuration");
+        if self.is_plain_only {
+            let unlisted = applied(catalogue)?.into_iter().filter(|(user, _)| !self.passwords.contains_key(user));
+            credentials.set_unlisted(unlisted.collect());
         }
-        let changed = self.passwords.iter().filter(|(user, password)| {
-            source(user) == Some(REMOVED)
-                || !applied.get(*user).is_some_and(|marker| ScramMechanism::Sha256.verify(marker, password))
-        });
-        store(&mut edit, catalogue, changed.map(hashed).collect())?;
-        // The sources are written last, so that the next start repeats what a crash interrupts.
-        let moved = self.sources.iter().filter(|(user, setting)| source(user) != Some(**setting));
-        let moved = moved.chain(removed.into_iter().map(|user| (user, &REMOVED)));
-        let record =
-            |(user, setting): (&String, &&str)| (user.clone(), Some(SourceRecord { setting: (*setting).into() }));
-        let records: Vec<_> = moved.map(record).collect();
-        if records.is_empty() { Ok(()) } else { catalogue.put_entries(SOURCE_PREFIX, records) }
+        if !catalogue.accepts_writes() {
+            return Ok(());
+        }
+        let mut edit = credentials.edit();
+        let (updates, warnings) = self.decide(credentials, catalogue)?;
+        log(warnings);
+        store(&mut edit, credentials, catalogue, updates)
     }
 
-    /// Whether a user whose entry was once applied is to be deleted now. `marker` is the hash of that entry's password.
-    fn is_removed(
+    /// Some of the edits that the leader has not applied; `None` if there are none. Blocks.
+    pub(crate) fn offer(&self, credentials: &Credentials, catalogue: &Catalogue) -> Option<Offer> {
+        let (mut updates, warnings) = self.decide(credentials, catalogue).ok()?;
+        if updates.is_empty() {
+            log(warnings);
+            return None;
+        }
+        updates.truncate(OFFERED_MAX);
+        Some(Offer { updates })
+    }
+
+    fn decide(
         &self,
-        user: &str,
-        source: Option<&str>,
-        marker: &CredentialRecord,
         credentials: &Credentials,
-    ) -> bool {
-        if self.passwords.contains_key(user) || source == Some(REMOVED) {
-            return false;
+        catalogue: &Catalogue,
+    ) -> Result<(Vec<Update>, Vec<Warning>), CatalogueError> {
+        let (applied, histories, none) = (applied(catalogue)?, histories(catalogue)?, History::default());
+        let (is_alone, mut updates, mut warnings) = (catalogue.replica_log().is_none(), Vec::new(), Vec::new());
+        for user in self.passwords.keys().chain(applied.keys()).collect::<BTreeSet<_>>() {
+            let (stored, applied) = (histories.get(user).unwrap_or(&none), applied.get(user));
+            let state = State { history: stored, applied, credentials: credentials.of_user(user) };
+            let Decision { history, credentials, removes, warning } =
+                match self.sources.get(user).zip(self.passwords.get(user)) {
+                    Some((setting, password)) => state.listed(self.node_id, is_alone, setting, password),
+                    None => state.unlisted(self.node_id, &self.settings),
+                };
+            // Without SCRAM, the credential of an unlisted user opens nothing.
+            let warning = warning.filter(|_| !self.is_plain_only || self.passwords.contains_key(user));
+            warnings.extend(warning.map(|warning| (user.clone(), warning)));
+            if history != *stored {
+                updates.push(Update { name: user.clone(), applied_salt: salt(applied), history, credentials, removes });
+            }
         }
-        let has_listed_password = credentials.for_login(ScramMechanism::Sha256, user) == *marker;
-        let has_left_its_list = source.is_some_and(|setting| self.settings.contains(&setting));
-        let is_removed = has_left_its_list || (has_listed_password && self.is_plain_only);
-        if !is_removed && has_listed_password && !self.settings.is_empty() {
-            // Earlier releases stored no source, and kept the users of removed entries.
-            tracing::warn!(
-                user,
-                "a user that is not listed any more can still log in. Run pillion user delete to remove it"
-            );
-        }
-        is_removed
-    }
-
-    /// Some of the users that were never applied; `None` if there are none. Blocks.
-    pub(crate) fn offer(&self, catalogue: &Catalogue) -> Option<Offer> {
-        let applied = applied(catalogue).ok()?;
-        let new = self.passwords.iter().filter(|(user, _)| !applied.contains_key(*user));
-        let users: Vec<_> = new.take(OFFERED_MAX).map(hashed).collect();
-        (!users.is_empty()).then_some(Offer { users })
+        Ok((updates, warnings))
     }
 }
 
 impl Offer {
-    /// Creates the users that were never applied. Blocks.
+    /// Applies the updates that are still valid. Blocks.
     pub(crate) fn accept(mut self, credentials: &Credentials, catalogue: &Catalogue) -> Result<(), CatalogueError> {
-        let (mut edit, applied) = (credentials.edit(), applied(catalogue)?);
-        self.users.truncate(OFFERED_MAX);
-        self.users.retain(|user| !applied.contains_key(&user.name));
-        store(&mut edit, catalogue, self.users)
+        let (mut edit, applied, histories) = (credentials.edit(), applied(catalogue)?, histories(catalogue)?);
+        self.updates.truncate(OFFERED_MAX);
+        self.updates.retain(|update| {
+            update.history.revision == histories.get(&update.name).map_or(0, |history| history.revision)
+                && update.applied_salt == salt(applied.get(&update.name))
+        });
+        store(&mut edit, credentials, catalogue, self.updates)
     }
 }
 
@@ -235,6 +232,8 @@ fn doubt(user: &str, password: &str) -> Option<&'static str> {
         Some("all words before = are the user's name; write NAME=PASSWORD")
     } else if user.contains(is_invisible) || password.contains(is_invisible) {
         Some("an invisible character is part of the name or the password; type the entry again")
+    } else if has_variable(password) {
+        Some(VARIABLE)
     } else {
         None
     }
@@ -245,23 +244,60 @@ fn applied(catalogue: &Catalogue) -> Result<HashMap<String, CredentialRecord>, C
     Ok(catalogue.entries(APPLIED_PREFIX)?.into_iter().collect())
 }
 
-fn hashed((name, password): (&String, &String)) -> HashedUser {
-    let derive = |hash: ScramMechanism| hash.derive(password, &rand::random::<[u8; SALT_BYTES]>(), ITERATIONS_MIN);
-    HashedUser { name: name.clone(), sha256: derive(ScramMechanism::Sha256), sha512: derive(ScramMechanism::Sha512) }
+fn histories(catalogue: &Catalogue) -> Result<HashMap<String, History>, CatalogueError> {
+    Ok(catalogue.entries(HISTORY_PREFIX)?.into_iter().collect())
 }
 
-fn store(edit: &mut Edit<'_>, catalogue: &Catalogue, users: Vec<HashedUser>) -> Result<(), CatalogueError> {
-    if users.is_empty() {
+fn salt(hash: Option<&CredentialRecord>) -> Bytes {
+    hash.map(|hash| hash.salt.clone()).unwrap_or_default()
+}
+
+fn log(warnings: Vec<Warning>) {
+    for (user, warning) in warnings {
+        tracing::warn!(user, "{warning}");
+    }
+}
+
+fn store(
+    edit: &mut Edit<'_>,
+    stored: &Credentials,
+    catalogue: &Catalogue,
+    updates: Vec<Update>,
+) -> Result<(), CatalogueError> {
+    if updates.is_empty() {
         return Ok(());
     }
-    let (mut changes, mut markers) = (Vec::new(), Vec::new());
-    for HashedUser { name, sha256, sha512 } in users {
-        markers.push((name.clone(), Some(sha256.clone())));
-        changes.push((ScramMechanism::Sha256, name.clone(), Some(sha256)));
-        changes.push((ScramMechanism::Sha512, name, Some(sha512)));
+    let (mut changes, mut applied, mut histories, mut deleted) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    for Update { name, mut history, credentials, removes, .. } in updates {
+        if removes {
+            let (listed, changed): (Vec<_>, Vec<_>) =
+                stored.of_user(&name).into_iter().partition(|(_, it)| history.stored_keys.contains(&it.stored_key));
+            history.is_removed |= listed.len() == ScramMechanism::ALL.len();
+            if !changed.is_empty() {
+                tracing::warn!(
+                    user = name,
+                    "a user that is not listed any more can still log in with the password that was set through the \
+                     API. Run pillion user delete to remove it"
+                );
+            } else if !listed.is_empty() {
+                deleted.push(name.clone());
+            }
+            changes.extend(listed.into_iter().map(|(mechanism, _)| (mechanism, name.clone(), None)));
+        }
+        applied.extend(credentials.first().map(|sha256| (name.clone(), Some(sha256.clone()))));
+        let new = ScramMechanism::ALL.into_iter().zip(credentials);
+        changes.extend(new.map(|(mechanism, record)| (mechanism, name.clone(), Some(record))));
+        history.revision = history.revision.wrapping_add(1);
+        histories.push((name, Some(history)));
     }
-    // After a crash between the two writes, the next start applies the entries again.
+    // The histories are written last, so that the next start repeats what a crash interrupts.
     edit.commit(catalogue, changes)?;
-    tracing::info!(users = markers.len(), "set the passwords of SCRAM users from the configuration");
-    catalogue.put_entries(APPLIED_PREFIX, markers)
+    if !deleted.is_empty() {
+        tracing::info!(users = ?deleted, "deleted the SCRAM users that were removed from the configuration");
+    }
+    if !applied.is_empty() {
+        tracing::info!(users = applied.len(), "set the passwords of SCRAM users from the configuration");
+        catalogue.put_entries(APPLIED_PREFIX, applied)?;
+    }
+    catalogue.put_entries(HISTORY_PREFIX, histories)
 }

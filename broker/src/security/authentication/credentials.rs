@@ -71,12 +71,14 @@ pub(crate) struct Credentials {
     /// The memory in use. The lock is held during a change.
     bytes: Mutex<usize>,
     bytes_max: usize,
-    /// The other end of each [`UserLink`], by user name. It is locked before `table`.
-    links: Mutex<HashMap<String, Arc<()>>>,
+    /// The other end of each [`UserLink`], by the mechanism's index and the user name. It is locked before `table`.
+    links: Mutex<[HashMap<String, Arc<()>>; 2]>,
+    /// If the listeners offer only PLAIN, the SHA-256 credentials that lists have set for users that are not listed now.
+    unlisted: Mutex<HashMap<String, CredentialRecord>>,
     version: AtomicU64,
 }
 
-/// Ties a connection to its SCRAM user, so that the connection ends when the user's last credential is deleted.
+/// Ties a connection to its SCRAM user, so that the connection ends when the credential that it used is deleted.
 pub(crate) struct UserLink(Weak<()>);
 
 impl UserLink {
@@ -100,6 +102,7 @@ impl Credentials {
             bytes: Mutex::new(0),
             bytes_max,
             links: Mutex::default(),
+            unlisted: Mutex::default(),
             version: AtomicU64::new(0),
         }
     }
@@ -132,7 +135,9 @@ impl Credentials {
     }
 
     fn announce_change(&self) {
-        self.links.lock().retain(|user, _| self.exists(user));
+        for mechanism in ScramMechanism::ALL {
+            self.links.lock()[index(mechanism)].retain(|user, _| self.iterations(mechanism, user).is_some());
+        }
         self.version.fetch_add(1, Ordering::Release);
     }
 
@@ -141,15 +146,28 @@ impl Credentials {
         self.version.load(Ordering::Acquire)
     }
 
-    fn exists(&self, user: &str) -> bool {
-        ScramMechanism::ALL.into_iter().any(|mechanism| self.iterations(mechanism, user).is_some())
+    /// The credentials that a user has.
+    pub(super) fn of_user(&self, user: &str) -> Vec<(ScramMechanism, CredentialRecord)> {
+        let table = self.table.read();
+        let find = |mechanism| table.entries[index(mechanism)].get(&table.digest(mechanism, user));
+        ScramMechanism::ALL.into_iter().filter_map(|mechanism| Some((mechanism, find(mechanism)?.1.clone()))).collect()
+    }
+
+    pub(super) fn set_unlisted(&self, unlisted: HashMap<String, CredentialRecord>) {
+        *self.unlisted.lock() = unlisted;
+    }
+
+    /// Whether the web console must refuse a user, as the PLAIN listeners do, because it is not listed any more.
+    pub(super) fn is_unlisted(&self, user: &str) -> bool {
+        let credential = self.for_login(ScramMechanism::Sha256, user);
+        self.unlisted.lock().get(user) == Some(&credential)
     }
 
     /// The link for a connection that has proved the user's password.
-    pub(super) fn link(&self, user: &str) -> UserLink {
+    pub(super) fn link(&self, mechanism: ScramMechanism, user: &str) -> UserLink {
         let mut links = self.links.lock();
-        UserLink(if self.exists(user) {
-            Arc::downgrade(links.entry(user.to_owned()).or_default())
+        UserLink(if self.iterations(mechanism, user).is_some() {
+            Arc::downgrade(links[index(mechanism)].entry(user.to_owned()).or_default())
         } else {
             Weak::new()
         })

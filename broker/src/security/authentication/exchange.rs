@@ -125,7 +125,7 @@ impl Exchange {
         // The user may have been deleted since the first message.
         let exists = shared.credentials.iterations(scram, user).is_some();
         let response = response.filter(|_| exists).ok_or_else(|| wrong_password(user, exists))?;
-        Ok(self.success(response, user, None, Some(shared.credentials.link(user))))
+        Ok(self.success(response, user, None, Some(shared.credentials.link(scram, user))))
     }
 
     async fn oauth(&self, validator: &TokenValidator, message: &[u8]) -> Result<Step, String> {
@@ -152,7 +152,7 @@ async fn internal(shared: &Authentication, token: &InternalToken, message: &[u8]
         _ => return Err("this listener is reserved for the broker's own process".to_owned()),
     };
     // Every source of users is checked, so that the time does not depend on which one has the user.
-    let (mut is_plain_user, mut is_scram_user, mut exists, mut mechanisms) = (false, false, false, Vec::new());
+    let (mut is_plain_user, mut proved, mut exists, mut mechanisms) = (false, None, false, Vec::new());
     for verifier in shared.listeners.iter().flat_map(|listener| listener.verifiers()) {
         match verifier {
             Verifier::Plain(users) => {
@@ -167,13 +167,16 @@ async fn internal(shared: &Authentication, token: &InternalToken, message: &[u8]
     // offers SCRAM, the credentials exist only for the console.
     for scram in ScramMechanism::ALL.into_iter().filter(|scram| mechanisms.is_empty() || mechanisms.contains(scram)) {
         let (credential, password) = (shared.credentials.for_login(scram, user), password.to_owned());
-        is_scram_user |= shared.compute(move || scram.verify(&credential, &password)).await == Some(true);
+        if shared.compute(move || scram.verify(&credential, &password)).await == Some(true) {
+            proved = Some(scram);
+        }
         exists |= shared.credentials.iterations(scram, user).is_some();
     }
-    if !is_plain_user && !is_scram_user {
+    let proved = proved.filter(|_| !shared.credentials.is_unlisted(user));
+    if !is_plain_user && proved.is_none() {
         return Err(format!("{} (web console, from {address})", wrong_password(user, exists)));
     }
-    let link = (!is_plain_user).then(|| shared.credentials.link(user));
+    let link = proved.filter(|_| !is_plain_user).map(|scram| shared.credentials.link(scram, user));
     Ok(success(Principal::User(user.into()), Some(address), link))
 }
 

@@ -29,7 +29,12 @@ enum Token {
 /// # Errors
 /// The reason why the text is malformed.
 pub fn parse(text: &str) -> Result<Vec<LoginModule>, &'static str> {
-    let tokens = tokens(text)?;
+    // Java refuses `name=a//b;`, because the comment hides the semicolon. Then the slashes belong to the value.
+    modules(text, false).or_else(|problem| modules(text, true).map_err(|_| problem))
+}
+
+fn modules(text: &str, has_slashes_in_values: bool) -> Result<Vec<LoginModule>, &'static str> {
+    let tokens = tokens(text, has_slashes_in_values)?;
     let Some((Token::Semicolon, tokens)) = tokens.split_last() else {
         return Err("a login module must end with a semicolon");
     };
@@ -50,7 +55,7 @@ fn module(tokens: &[Token]) -> Result<LoginModule, &'static str> {
     Ok(LoginModule { class: class.clone(), options: options.chunks(3).map(option).collect::<Result<_, _>>()? })
 }
 
-fn tokens(text: &str) -> Result<Vec<Token>, &'static str> {
+fn tokens(text: &str, has_slashes_in_values: bool) -> Result<Vec<Token>, &'static str> {
     let (mut tokens, mut characters) = (Vec::new(), text.chars().peekable());
     // Java refuses a `#` comment. Here it disables the options on the rest of its line.
     let mut is_disabled = false;
@@ -75,7 +80,10 @@ fn tokens(text: &str) -> Result<Vec<Token>, &'static str> {
             _ => {
                 let mut word = String::from(character);
                 let is_word = |next: &char| !next.is_whitespace() && !"=;\"'".contains(*next);
-                while !starts_comment(characters.clone())
+                let keeps_slashes = has_slashes_in_values && tokens.last() == Some(&Token::Equals);
+                let continues =
+                    |mut rest: Peekable<Chars<'_>>| keeps_slashes && rest.nth(2).is_some_and(|it| is_word(&it));
+                while (!starts_comment(characters.clone()) || continues(characters.clone()))
                     && let Some(next) = characters.next_if(is_word)
                 {
                     word.push(next);

@@ -7,6 +7,9 @@ use subtle::ConstantTimeEq;
 
 use super::jaas::LoginModule;
 
+/// The start and the end of each form of placeholder.
+const FORMS: [(&str, &str); 3] = [("${", "}"), ("$(", ")"), ("{{", "}}")];
+
 /// The user name and the password of a PLAIN message.
 pub(crate) fn parse(message: &[u8]) -> Result<(&str, &str), &'static str> {
     let mut fields = str::from_utf8(message).map_err(|_| "the message is not UTF-8")?.split('\0');
@@ -31,10 +34,28 @@ pub(super) const PLACEHOLDER: &str = "has an unresolved placeholder as its passw
 
 /// Whether a password is what a shell, Kubernetes, a template or one of Kafka's config providers should have replaced.
 pub(super) fn is_placeholder(password: &str) -> bool {
-    let mut forms = [("${", "}"), ("$(", ")"), ("{{", "}}")].into_iter();
+    let mut forms = FORMS.into_iter();
     let mut inner = password.split("${").skip(1).filter_map(|rest| Some(rest.split_once('}')?.0));
     forms.any(|(start, end)| password.starts_with(start) && password.ends_with(end))
         || inner.any(|name| name.contains(':'))
+}
+
+/// The warning about a password for which [`has_variable`] holds.
+pub(super) const VARIABLE: &str = "the password looks like a variable that was not replaced, and is used as it is \
+    written; write the password itself, or choose one without that form";
+
+/// Whether a password looks like `$NAME`, or contains a placeholder. A generated password may do so by chance.
+pub(super) fn has_variable(password: &str) -> bool {
+    let is_name = |name: &str| {
+        name.starts_with(|first: char| first.is_ascii_alphabetic() || first == '_')
+            && name.chars().all(|it| it.is_ascii_alphanumeric() || it == '_')
+    };
+    let is_upper_case_name =
+        |rest: &str| rest.bytes().take_while(|it| it.is_ascii_uppercase() || *it == b'_').count() > 3;
+    let encloses = |(start, end): (&str, &str)| password.split_once(start).is_some_and(|(_, rest)| rest.contains(end));
+    password.strip_prefix('$').is_some_and(is_name)
+        || password.split('$').skip(1).any(is_upper_case_name)
+        || FORMS.into_iter().any(encloses)
 }
 
 /// A secret that is compared by its digest, so that the time reveals neither its content nor its length.

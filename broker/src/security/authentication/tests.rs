@@ -16,6 +16,8 @@ fn a_jaas_line_has_quotes_escapes_comments_and_several_modules() {
         [Some("x;\"A"), Some("plain"), Some("//")]
     );
     assert_eq!(modules[1].class, "b.Second");
+    assert_eq!(jaas::parse("A required user_a=ab//cd;").unwrap()[0].option("user_a"), Some("ab//cd"));
+    assert!(jaas::parse("A required user_a=x// user_old=y;").is_err());
     for invalid in ["", ";", "A required", "A always;", "A required x;", "A required x=\"y;", "A required /* ;"] {
         assert!(jaas::parse(invalid).is_err(), "{invalid}");
     }

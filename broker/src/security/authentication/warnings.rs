@@ -3,6 +3,8 @@
 use pillion_tls::ClientAuth;
 
 use super::bootstrap::Users;
+use super::jaas;
+use super::plain::{VARIABLE, has_variable};
 use crate::config::authentication::ScopedSettings;
 use crate::config::{BrokerConfig, SecurityProtocol};
 
@@ -29,6 +31,14 @@ pub fn security_warnings(config: &BrokerConfig) -> Vec<String> {
                 settings.own_key(CLIENT_AUTH)
             ));
         }
+    }
+    for (_, settings) in listeners.iter().filter(|(protocol, _)| protocol.uses_sasl()) {
+        let is_enabled = settings.list("sasl.enabled.mechanisms").iter().any(|it| it.eq_ignore_ascii_case("PLAIN"));
+        let settings = settings.of_mechanism("PLAIN");
+        let Some((key, line)) = settings.entry(JAAS).filter(|_| is_enabled) else { continue };
+        let options = jaas::parse(line).unwrap_or_default().into_iter().flat_map(|module| module.options);
+        let doubtful = options.filter(|(name, password)| name.starts_with("user_") && has_variable(password));
+        warnings.extend(doubtful.map(|(name, _)| format!("{key}, {name}: {VARIABLE}")));
     }
     for (key, row, _) in config.authentication.given() {
         let cause = unused(key, row.name, &listeners);

@@ -1,4 +1,4 @@
-//! Lets the leader create the SCRAM users that only a follower's configuration has so far, as in a rolling restart.
+//! Lets the leader apply the edits of a follower's list of SCRAM users, as in a rolling restart.
 //!
 //! A request is an [`Offer`], and its response is empty. The follower learns the outcome from the catalogue.
 
@@ -34,7 +34,7 @@ pub(super) fn start(shared: &Arc<Shared>, serving: &Serving) {
 }
 
 impl Shared {
-    /// Returns when all users exist, or the file cannot be read, which a start or a reload reports.
+    /// Returns when all edits are applied, or the file cannot be read, which a start or a reload reports.
     async fn offer_users(&self, state: &Arc<BrokerState>) -> Option<()> {
         let tasks = self.links.lock().tasks.clone()?;
         let broker = Arc::clone(state);
@@ -44,9 +44,12 @@ impl Shared {
             tokio::time::sleep(delay).await;
             let Some((leader, _)) = self.links.lock().leader.clone() else { continue };
             let (users, state) = (Arc::clone(&users), Arc::clone(state));
-            let offer = tasks.spawn_blocking(move || users.offer(&state.catalogue)).await.ok()??;
+            let offer = tasks
+                .spawn_blocking(move || users.offer(&state.authentication.credentials, &state.catalogue))
+                .await
+                .ok()??;
             let request = pillion_wire::frame::encode_body(&offer, 0).ok()?;
-            // The next attempt finds the users that are still missing.
+            // The next attempt finds the edits that are still missing.
             let _ = leader.call(RequestKind::Users, &request, REQUEST_TIMEOUT).await;
             delay = DELAY_MAX.min(delay * 2);
         }

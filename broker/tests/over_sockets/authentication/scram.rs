@@ -176,6 +176,55 @@ fn a_user_that_leaves_its_list_is_deleted_but_a_missing_list_deletes_nobody() {
 }
 
 #[test]
+fn an_empty_list_or_a_start_without_scram_changes_no_user() {
+    let (directory, secrets) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let users = file(secrets.path(), "users", "kept=one");
+    let settings = [&SCRAM[..], &[("sasl.scram.users.file", &*users)]].concat();
+    let broker = TestBroker::start(directory.path(), &settings);
+    for content in ["", "# nobody\n"] {
+        file(secrets.path(), "users", content);
+        assert!(broker.reload_from(config(directory.path(), &settings)).is_empty());
+        assert!(log_in(&broker, "kept", "one").is_some());
+    }
+    broker.stop();
+    TestBroker::start(directory.path(), &super::PLAIN).stop();
+    assert!(log_in(&TestBroker::start(directory.path(), &settings), "kept", "one").is_some());
+}
+
+#[test]
+fn removing_and_restoring_an_entry_undoes_no_change_through_the_api() {
+    let (directory, secrets) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let all = "kept=one\nchanged=one\ndeleted=one";
+    let users = file(secrets.path(), "users", all);
+    let settings = [&SCRAM[..], &[("sasl.scram.users.file", &*users)]].concat();
+    let broker = TestBroker::start(directory.path(), &settings);
+    let changed = upsertion("changed", "by-api", "salt", 4_096);
+    assert_eq!(alter(&mut log_in(&broker, "kept", "one").unwrap(), &["deleted"], vec![changed]), [0, 0]);
+    let reload = |content| {
+        file(secrets.path(), "users", content);
+        assert!(broker.reload_from(config(directory.path(), &settings)).is_empty());
+    };
+    for content in ["kept=one", all] {
+        reload(content);
+        assert!(log_in(&broker, "changed", "by-api").is_some() && log_in(&broker, "deleted", "one").is_none());
+        assert!(log_in_with(&broker, &SHA_512, ("changed", "one"), |nonce| format!("c=biws,r={nonce}")).is_none());
+    }
+    for (content, password) in [("deleted=two", "two"), ("deleted=one", "one")] {
+        reload(content);
+        assert!(log_in(&broker, "deleted", password).is_some());
+    }
+}
+
+#[test]
+fn a_connection_ends_with_the_credential_that_it_used() {
+    let broker = broker_with(&SCRAM, &[]);
+    let mut other = log_in_with(&broker, &SHA_512, ("admin", "secret"), |nonce| format!("c=biws,r={nonce}")).unwrap();
+    let mut client = log_in(&broker, "admin", "secret").unwrap();
+    assert_eq!(alter(&mut other, &["admin"], Vec::new()), [0]);
+    assert!(!is_served(&mut client) && is_served(&mut other));
+}
+
+#[test]
 fn a_deleted_users_connections_end_and_a_new_password_ends_none() {
     let broker = broker_with(&SCRAM, &[]);
     let mut admin = log_in(&broker, "admin", "secret").unwrap();

@@ -66,23 +66,33 @@ fn tls_is_turned_on_member_by_member_and_is_then_required() {
     set.wait_for("the refusal of plaintext", || refusal().filter(|error| error.contains("only one side uses TLS")));
 }
 
+/// Restarts a member with a list of SCRAM users, and waits until exactly the `expected` users exist.
+fn restart_with_users(set: &mut Set, node: i32, list: &str, expected: &[&str]) {
+    set.stop(node);
+    set.configure("sasl.scram.users", list);
+    set.start(node);
+    set.await_in_sync(&[1, 2, 3]);
+    set.wait_for(list, || (users(set) == expected).then_some(()));
+}
+
+fn users(set: &Set) -> Vec<String> {
+    let results = set.leader_client().call(&DescribeUserScramCredentialsRequest { users: None }, 0).results;
+    results.into_iter().map(|result| result.user).collect()
+}
+
 #[test]
-fn a_follower_with_an_older_list_does_not_create_a_removed_user_again() {
+fn a_member_with_an_older_list_undoes_no_edit_as_a_follower_or_as_the_leader() {
     let mut set = Set::formed(3, &[("sasl.scram.users", "kept=one,leaver=two")]);
-    let restart = |set: &mut Set, node, users| {
-        set.stop(node);
-        set.configure("sasl.scram.users", users);
-        set.start(node);
+    restart_with_users(&mut set, 2, "kept=one,leaver=two,extra=x", &["extra", "kept", "leaver"]);
+    restart_with_users(&mut set, 2, "kept=one,hired=three", &["hired", "kept"]);
+    restart_with_users(&mut set, 3, "kept=one,leaver=two,new=four", &["hired", "kept", "new"]);
+    for node in [3, 1] {
+        set.execute(ReplicaSetCommand::Switchover { to: Some(node) }).expect("it is in sync");
+        set.wait_for("the new leader", || set.serving().filter(|leader| *leader == node));
         set.await_in_sync(&[1, 2, 3]);
-    };
-    let users = |set: &Set| -> Vec<String> {
-        let results = set.leader_client().call(&DescribeUserScramCredentialsRequest { users: None }, 0).results;
-        results.into_iter().map(|result| result.user).collect()
-    };
-    restart(&mut set, 2, "kept=one");
-    set.execute(ReplicaSetCommand::Switchover { to: Some(2) }).expect("it is in sync");
-    set.wait_for("the deletion", || (users(&set) == ["kept"]).then_some(()));
-    restart(&mut set, 3, "kept=one,leaver=two,new=three");
-    let offered = set.wait_for("the offer", || Some(users(&set)).filter(|users| users.len() > 1));
-    assert_eq!(offered, ["kept", "new"]);
+        assert_eq!(users(&set), ["hired", "kept", "new"]);
+    }
+    restart_with_users(&mut set, 2, "kept=one,hired=three,leaver=two", &["hired", "kept", "leaver", "new"]);
+    // Member 3 has not read its list since, so it only catches up with the earlier removal.
+    restart_with_users(&mut set, 3, "kept=one,last=five", &["hired", "kept", "last", "leaver"]);
 }

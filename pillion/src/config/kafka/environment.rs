@@ -137,7 +137,8 @@ impl Variables {
             let Some(Property { name, value }) = self.replaced.get(key) else { continue };
             let message = format!("{name} and {} differ, and the images prefer different ones", property.name);
             // Every image prefers `KAFKA_*` for these two keys.
-            if [LISTENERS, PROTOCOL_MAP].contains(&key.as_str()) && ["SSL", "SASL"].iter().any(|it| value.contains(it))
+            if (key == LISTENERS && is_secured(value))
+                || (key == PROTOCOL_MAP && self.overrides(value, &property.value))
             {
                 messages.problems.push(format!("{name} secures a listener, but {} differs; remove one", property.name));
             } else {
@@ -145,6 +146,25 @@ impl Variables {
             }
         }
         (given, messages)
+    }
+
+    /// Whether the protocol map `used` changes the protocol with which `replaced` secures a listener for clients.
+    fn overrides(&self, replaced: &str, used: &str) -> bool {
+        let pairs = |text: &str, separator: &str| -> Vec<(String, String)> {
+            let pairs = text.split(',').filter_map(|pair| pair.split_once(separator));
+            pairs.map(|(name, value)| (name.trim().to_uppercase(), value.trim().to_uppercase())).collect()
+        };
+        let controllers = self.given.get("controller.listener.names").map_or("CONTROLLER", |names| &names.value);
+        let listeners = self.given.get(LISTENERS).map(|listeners| pairs(&listeners.value, "://"));
+        let is_in_use = |name: &str| {
+            !controllers.split(',').any(|controller| controller.trim().eq_ignore_ascii_case(name))
+                && listeners.as_ref().is_none_or(|listeners| listeners.iter().any(|(used, _)| used == name))
+        };
+        let used = pairs(used, ":");
+        pairs(replaced, ":")
+            .iter()
+            .filter(|(name, protocol)| is_secured(protocol) && is_in_use(name))
+            .any(|(name, protocol)| used.iter().find(|(other, _)| other == name).map_or(name, |(_, it)| it) != protocol)
     }
 
     /// The keys that grant access, and whose value in a file an empty variable removes. Other empty variables count as
@@ -231,6 +251,10 @@ pub(super) fn data_directory(host_name: &str, is_mount_point: impl Fn(&Path) -> 
     let is_system = |path: &Path| ["/", "/tmp", "/var", "/var/lib"].iter().any(|system| path == Path::new(system));
     let is_on_volume = |directory: &PathBuf| directory.ancestors().any(|path| !is_system(path) && is_mount_point(path));
     directories.into_iter().map(PathBuf::from).find(is_on_volume)
+}
+
+fn is_secured(text: &str) -> bool {
+    ["SSL", "SASL"].iter().any(|protocol| text.contains(protocol))
 }
 
 fn is_mount_point(path: &Path) -> bool {

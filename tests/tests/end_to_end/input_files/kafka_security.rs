@@ -110,6 +110,30 @@ async fn a_placeholder_is_never_a_password() {
 }
 
 #[tokio::test]
+async fn a_password_that_may_be_a_variable_gets_a_warning() {
+    for password in ["$ADMIN_PASSWORD", "$password", "${PASSWORD}-hunter2", "hunter2-$(PASSWORD)"] {
+        let (line, users) = (format!("{PLAIN} user_admin=\"{password}\";"), format!("admin={password}"));
+        let plain = Container::new(&[], &[ONLY_PLAIN, (JAAS_VARIABLE, &line)]);
+        plain.reports("", "warning", "user_admin: the password looks like a variable").await;
+        let scram = [("KAFKA_SASL_ENABLED_MECHANISMS", "SCRAM-SHA-512"), ("PILLION_SASL_SCRAM_USERS", &users)];
+        Container::new(&[], &scram).reports("", "warning", "looks like a variable").await;
+    }
+}
+
+#[tokio::test]
+async fn two_protocol_maps_must_agree_only_on_the_listeners_in_use() {
+    for (map, kind) in [("S:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT", "warning"), ("S:PLAINTEXT", "problem")] {
+        let variables = [
+            ("KAFKA_LISTENERS", "S://127.0.0.1:1"),
+            ("KAFKA_SASL_ENABLED_MECHANISMS", "SCRAM-SHA-512"),
+            ("KAFKA_LISTENER_SECURITY_PROTOCOL_MAP", "S:SASL_PLAINTEXT,UNUSED:SSL"),
+            ("KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP", map),
+        ];
+        Container::new(&[], &variables).reports("", kind, "KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP differ").await;
+    }
+}
+
+#[tokio::test]
 async fn variables_have_javas_escapes_and_the_config_providers_of_the_file() -> Result<()> {
     let line = format!("{PLAIN} \\ user_a=\"x\\\\\"y\" \\\n  user_b=\"${{env:B}}\" user_c=z// user_d=\"w\"\\n;");
     let container = Container::new(
