@@ -78,6 +78,12 @@ impl Account {
         self.0.as_ref().is_none_or(|balance| balance.has_room(bytes, percent))
     }
 
+    /// Whether `bytes` more stay within the limit, without counting up to `percent` of it that `part` uses.
+    pub(crate) fn has_room_beside(&self, bytes: usize, part: &Self, percent: usize) -> bool {
+        let fits = |limit: usize| self.used() + bytes <= limit + part.used().min(limit / 100 * percent);
+        bytes == 0 || self.0.as_ref().is_none_or(|balance| fits(balance.limit))
+    }
+
     /// Whether more than the limit is charged.
     pub(crate) fn is_exceeded(&self) -> bool {
         self.0.as_ref().is_some_and(|balance| self.used() > balance.limit)

@@ -13,7 +13,7 @@ use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use super::config_resources::{Refusal, coded};
-use super::waiting;
+use super::{share_start_offsets, waiting};
 use crate::api::dispatch::{Call, Flow};
 use crate::api::replica_set::{check_coordinator, has_enough_replicas};
 use crate::coordinator::groups::coordinator::ShareTopicsChange;
@@ -52,23 +52,27 @@ async fn alter(call: &Call, request: AlterShareGroupOffsetsRequest) -> Result<Ve
     let leader = Arc::clone(broker);
     let led = tokio::task::spawn_blocking(move || leader.lead_groups().and_then(|()| leader.lead_shares())).await;
     led.unwrap_or(Err(ErrorCode::NotCoordinator)).map_err(group_refusal)?;
-    let valid = |topic: &Planned| {
-        let partitions: Vec<_> =
-            topic.offsets.iter().filter(|(_, offset)| offset.is_ok()).map(|(index, _)| *index).collect();
-        (!partitions.is_empty()).then(|| (topic.topic_id, topic.name.clone(), partitions))
-    };
-    change_topics(broker, &group, ShareTopicsChange::Add(planned.iter().filter_map(valid).collect())).await?;
+    change_topics(broker, &group, ShareTopicsChange::Create).await?;
     let check_group = || match broker.groups.share_group(&group) {
         Ok(Some(status)) if status.is_empty => Ok(()),
         Ok(Some(_)) => Err((ErrorCode::NonEmptyGroup, "a member has just joined the group")),
         _ => Err((ErrorCode::GroupIdNotFound, "the group has just been deleted")),
     };
     let mut responses = Vec::new();
-    for Planned { name, topic_id, offsets } in planned {
+    for Planned { name, topic_id, mut offsets } in planned {
+        let key = |partition| ShareKey { group: Arc::clone(&group), topic_id, partition };
+        // The partitions first get state as they would for a consumer, so a refusal leaves them as they were.
+        let valid: Vec<_> = offsets.iter_mut().filter(|(_, offset)| offset.is_ok()).collect();
+        let keys: Vec<_> = valid.iter().map(|(partition, _)| key(*partition)).collect();
+        let outcomes = share_start_offsets::initialize(broker, &group, &keys).await;
+        for ((_, offset), outcome) in valid.into_iter().zip(outcomes) {
+            if let Err((code, message)) = outcome {
+                *offset = Err((code, message.to_owned()));
+            }
+        }
         let begin = |(partition, offset): (i32, Result<i64, Refusal>)| {
-            let key = ShareKey { group: Arc::clone(&group), topic_id, partition };
             let start = |offset| Start { offset, log_epoch: broker.leader_epoch(), replaces: true, is_reserved: false };
-            (partition, offset.map(|offset| broker.shares.start_at(&key, start(offset), check_group)))
+            (partition, offset.map(|offset| broker.shares.start_at(&key(partition), start(offset), check_group)))
         };
         let mut partitions = Vec::new();
         for (partition_index, pending) in offsets.into_iter().map(begin).collect::<Vec<_>>() {

@@ -28,7 +28,8 @@ async fn delete(call: &Call, request: DeleteShareGroupOffsetsRequest) -> Result<
     call.authorize(Operation::Delete, Resource::Group(&request.group_id))?;
     let (broker, group) = (&call.broker, Arc::<str>::from(request.group_id));
     check_writable(broker)?;
-    let progress = broker.shares.progress(&group).await.map_err(group_refusal)?;
+    let progress =
+        broker.shares.progress(&group, &broker.groups.share_topic_ids(&group)).await.map_err(group_refusal)?;
     let find = |name: &str| -> Result<Uuid, Refusal> {
         call.authorize(Operation::Read, Resource::Topic(name))?;
         let found = progress.binary_search_by_key(&name, |one| &*one.topic).map(|index| progress[index].topic_id);

@@ -47,7 +47,8 @@ async fn describe(broker: &BrokerState, access: &Access, group: &RequestGroup) -
     if commits_blocked(broker) {
         return Err(ErrorCode::CoordinatorNotAvailable);
     }
-    let progress = broker.shares.progress(&Arc::from(group.group_id.as_str())).await?;
+    let listed = broker.groups.share_topic_ids(&group.group_id);
+    let progress = broker.shares.progress(&Arc::from(group.group_id.as_str()), &listed).await?;
     let known = |progress: &Progress| PartitionOffset {
         partition_index: progress.partition,
         start_offset: progress.start_offset,

@@ -63,7 +63,7 @@ pub(super) fn submit(
     call: Call,
     group: (&Arc<str>, Kind),
     heartbeat: &MemberHeartbeat,
-    answer: fn(Responder, Result<HeartbeatAnswer, Refusal>),
+    answer: impl FnOnce(Responder, Result<HeartbeatAnswer, Refusal>) + Send + 'static,
 ) {
     let responder = call.responder;
     let shard = match readable(&call.broker, call.broker.groups.shard(group.0)) {

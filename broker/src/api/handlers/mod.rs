@@ -68,6 +68,7 @@ pub(crate) mod share_fetch;
 pub(crate) mod share_group_describe;
 pub(crate) mod share_group_heartbeat;
 pub(crate) mod share_sessions;
+mod share_start_offsets;
 pub(crate) mod sync_group;
 mod topology;
 pub(crate) mod txn_offset_commit;

@@ -1,13 +1,15 @@
 //! ShareGroupHeartbeat (76), version 1: a member joins, stays in or leaves a share group (KIP-932).
 //!
-//! The response waits until the state that it reports is durable.
+//! The response waits until the state that it reports is durable, and for the start offsets of newly subscribed topics.
 
 use std::sync::Arc;
 
 use pillion_wire::messages::share_group_heartbeat::{Assignment, TopicPartitions};
 use pillion_wire::messages::{ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse};
+use tokio::sync::oneshot;
 
 use super::member_heartbeat::{self, interval_ms, invalid};
+use super::share_start_offsets::start_subscribed;
 use crate::api::dispatch::{Call, Flow};
 use crate::api::network::Responder;
 use crate::coordinator::groups::modern::heartbeat::{
@@ -21,10 +23,23 @@ const MEMBER_ID_BYTES_MAX: usize = 36;
 pub(crate) fn handle(call: Call, request: ShareGroupHeartbeatRequest) -> Flow {
     let group_id: Arc<str> = Arc::from(request.group_id.as_str());
     match heartbeat(&call, request) {
-        Ok(heartbeat) => member_heartbeat::submit(call, (&group_id, Kind::Share), &heartbeat, answer),
+        Ok(heartbeat) => submit(call, group_id, &heartbeat),
         Err(refusal) => answer(call.responder, Err(refusal)),
     }
     Flow::Done
+}
+
+fn submit(call: Call, group_id: Arc<str>, heartbeat: &MemberHeartbeat) {
+    let (broker, (sender, receiver)) = (Arc::clone(&call.broker), oneshot::channel());
+    let handled = move |responder, result| drop(sender.send((responder, result)));
+    member_heartbeat::submit(call, (&group_id, Kind::Share), heartbeat, handled);
+    tokio::spawn(async move {
+        let Ok((responder, result)) = receiver.await else { return };
+        if Result::is_ok(&result) {
+            start_subscribed(&broker, &group_id).await;
+        }
+        answer(responder, result);
+    });
 }
 
 /// Authorizes and validates a request.

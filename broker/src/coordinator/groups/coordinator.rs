@@ -15,6 +15,7 @@ use std::sync::Arc;
 use pillion_wire::ErrorCode;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
+use uuid::Uuid;
 
 pub(crate) use super::modern::share_topics::{ShareTopicStatus, ShareTopicsChange};
 pub(crate) use super::shard::ShareGroupStatus;
@@ -81,6 +82,18 @@ impl GroupCoordinator {
     /// The reason why the group's shard does not serve.
     pub(crate) fn share_topic(&self, group_id: &str, topic: &Topic) -> Result<Option<ShareTopicStatus>, ErrorCode> {
         self.shard(group_id)?.ask(|core, _| core.share_topic(group_id, (topic.id, &topic.name)))
+    }
+
+    /// As [`GroupShard::share_topic_ids`]; none while the group's shard does not serve.
+    pub(crate) fn share_topic_ids(&self, group_id: &str) -> Vec<Uuid> {
+        self.shard(group_id).and_then(|shard| shard.ask(|core, _| core.share_topic_ids(group_id))).unwrap_or_default()
+    }
+
+    /// As [`GroupShard::unstarted_share_topics`]; none while the group's shard does not serve.
+    pub(crate) fn unstarted_share_topics(&self, group_id: &str) -> Vec<Uuid> {
+        self.shard(group_id)
+            .and_then(|shard| shard.ask(|core, _| core.unstarted_share_topics(group_id)))
+            .unwrap_or_default()
     }
 
     /// Changes the list of a share group's partitions that have state. `done` gets the group epoch once that is durable.

@@ -27,7 +27,7 @@ mod schema;
 pub(crate) mod share_topics;
 mod target;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -177,8 +177,17 @@ impl ModernGroup {
     /// All records are applied: sessions begin now.
     pub(super) fn loaded(&mut self, change: &mut Change<'_>) {
         let mut topics = self.subscribed_topics(change.limits);
-        if target::metadata_hash(&topics) != self.metadata_hash {
+        if self.kind == Kind::Share {
+            // Only a topic that the group has never seen is new. The hash also differs when another topic has changed.
+            let is_unchanged = target::metadata_hash(&topics) == self.metadata_hash;
+            let targets = self.members.iter().flat_map(|(_, member)| member.target.iter());
+            let assigned: BTreeSet<_> = targets.map(|(topic_id, _)| *topic_id).collect();
+            self.topics = topics.clone();
+            self.topics.retain(|_, topic| is_unchanged || assigned.contains(&topic.id));
             self.list_new_topics(change);
+            // Nothing is reserved yet.
+            self.topics.clear();
+            self.measure_tables();
         }
         self.fit_share_partitions(&mut topics, change.limits);
         self.topics = topics;

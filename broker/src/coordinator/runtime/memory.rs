@@ -55,15 +55,16 @@ pub(crate) struct CoordinatorMemory {
 /// The kind of state that needs more memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Growth {
-    /// A new group or transactional id, or a share group's new topic. It may fill 80 % of the stored account.
+    /// A new group or transactional id. It may fill 80 % of the stored account.
     New,
-    /// A new offset or share partition of an existing group. It may fill 90 %.
+    /// A new offset, share topic or share partition of an existing group. It may fill 90 %.
     Addition,
     /// A new member or share session of an existing group. It may fill 95 %, or the members' own share.
     Member,
     /// A larger subscription or assignment of existing members. It may fill the whole account, or the members' share.
     Replacement,
-    /// More runs of a share partition's records in flight. They may fill the whole account.
+    /// More runs of a share partition's records in flight. They may fill the whole account. The members' share
+    /// does not count, because members may have taken it beyond the account's limit.
     Acknowledgement,
     /// A partition or a pending offset of an open transaction.
     Transaction,
@@ -94,7 +95,7 @@ impl CoordinatorMemory {
             Growth::Addition => self.stored.has_room(bytes, 90),
             Growth::Member => self.stored.has_room(bytes, 95) || is_guaranteed(),
             Growth::Replacement => self.stored.has_room(bytes, 100) || is_guaranteed(),
-            Growth::Acknowledgement => self.stored.has_room(bytes, 100),
+            Growth::Acknowledgement => self.stored.has_room_beside(bytes, &self.members, MEMBERS_PERCENT),
             Growth::Transaction => self.transactions.has_room(bytes, 100),
         }
     }

@@ -80,7 +80,7 @@ pub(crate) struct Progress {
     pub(crate) topic: Arc<str>,
     pub(crate) topic_id: Uuid,
     pub(crate) partition: i32,
-    /// -1 before the first fetch, as is the lag.
+    /// -1 while it is unset, as is the lag.
     pub(crate) start_offset: i64,
     /// The offsets up to the high watermark that are neither accepted nor archived (KIP-1226).
     pub(crate) lag: i64,
@@ -125,6 +125,11 @@ impl ShareCoordinator {
 
     pub(crate) fn is_leading(&self) -> bool {
         self.shards.is_leading()
+    }
+
+    /// Whether a shard is still reading its log.
+    pub(crate) fn is_loading(&self) -> bool {
+        self.shards.all().any(|shard| shard.ask(|_, _| ()) == Err(ErrorCode::CoordinatorLoadInProgress))
     }
 
     /// As [`Shards::stop`].
@@ -259,11 +264,11 @@ impl ShareCoordinator {
         self.shards.all().for_each(|shard| sweep(shard, &self.topics));
     }
 
-    /// A group's durable progress, sorted by topic and partition.
+    /// A group's durable progress, sorted by topic and partition. It includes the `listed` topics, which may have no state yet.
     ///
     /// # Errors
     /// Why a shard does not serve.
-    pub(crate) async fn progress(&self, group: &Arc<str>) -> Result<Vec<Progress>, ErrorCode> {
+    pub(crate) async fn progress(&self, group: &Arc<str>, listed: &[Uuid]) -> Result<Vec<Progress>, ErrorCode> {
         self.check_loaded()?;
         let read = |shard| {
             let (group, topics) = (Arc::clone(group), Arc::clone(&self.topics));
@@ -273,26 +278,26 @@ impl ShareCoordinator {
         for pending in self.shards.all().map(read).collect::<Vec<_>>() {
             progress.extend(pending.await?);
         }
-        Ok(self.with_new_partitions(progress))
+        Ok(self.with_new_partitions(progress, listed))
     }
 
     /// A group's current progress in the shards that serve, for metrics.
-    pub(crate) fn lags(&self, group: &Arc<str>) -> Vec<Progress> {
+    pub(crate) fn lags(&self, group: &Arc<str>, listed: &[Uuid]) -> Vec<Progress> {
         let read =
             |shard: &HostedShard| shard.ask(|core, _| progress_in(core, group, &self.topics)).unwrap_or_default();
         let progress = self.shards.all().flat_map(read).collect();
         // The partitions of a shard that does not serve are not new.
-        if self.shards.all().all(|shard| shard.ask(|_, _| ()).is_ok()) {
-            self.with_new_partitions(progress)
+        if self.check_loaded().is_ok() && self.shards.all().all(|shard| shard.ask(|_, _| ()).is_ok()) {
+            self.with_new_partitions(progress, listed)
         } else {
             progress
         }
     }
 
-    /// Adds the partitions that the group's topics have gained, which it will read from their start, and sorts all.
-    fn with_new_partitions(&self, mut progress: Vec<Progress>) -> Vec<Progress> {
+    /// Adds the partitions without state of the group's topics, which it will read from their start, and sorts all.
+    fn with_new_partitions(&self, mut progress: Vec<Progress>, listed: &[Uuid]) -> Vec<Progress> {
         let known: BTreeSet<_> = progress.iter().map(|one| (one.topic_id, one.partition)).collect();
-        let topic_ids: BTreeSet<_> = known.iter().map(|(topic_id, _)| *topic_id).collect();
+        let topic_ids: BTreeSet<_> = known.iter().map(|(topic_id, _)| topic_id).chain(listed).copied().collect();
         let topics = self.topics.snapshot();
         for topic in topic_ids.iter().filter_map(|id| topics.by_id(id)) {
             for partition in topic.partitions.iter().filter(|partition| !known.contains(&(topic.id, partition.index())))

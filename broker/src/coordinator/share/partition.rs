@@ -262,6 +262,14 @@ impl SharePartition {
         }
     }
 
+    /// Limits the remaining delays to the group's current backoff, which may have been lowered.
+    pub(super) fn shorten_delays(&mut self, config: &ShareConfig, now: MonotonicMs) {
+        let is_too_long = |run: &Run| matches!(run.state, State::Delayed { until } if until > now.after(config.backoff_after(run.count)));
+        for run in self.window.runs().filter(is_too_long).collect::<Vec<_>>() {
+            self.transition(run.first, run.last, |run| delayed(run, config, now));
+        }
+    }
+
     /// Starts the backoff of records that failed before the partition was loaded, because delays are not stored.
     pub(super) fn restart_delays(&mut self, config: &ShareConfig, now: MonotonicMs) {
         let failed = self.window.runs().filter(|run| run.state == State::Available && run.count > 0);

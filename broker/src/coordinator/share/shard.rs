@@ -152,9 +152,11 @@ impl ShareShard {
         now: Moment,
         actions: &mut Actions,
     ) -> Position {
-        let limit = self.in_flight_limit(&(self.limits.config_of)(&key.group).share);
+        let config = &(self.limits.config_of)(&key.group).share;
+        let limit = self.in_flight_limit(config);
         let Some(partition) = self.ready(key) else { return Position::Uninitialized };
         partition.match_log(log.epoch, log.end_of);
+        partition.shorten_delays(config, now.monotonic);
         let offsets = partition.next_offsets(log.start, records, limit);
         self.commit(key, Then::Nothing, now, actions);
         offsets.map_or(Position::Blocked, Position::Offsets)

@@ -157,6 +157,11 @@ impl Transaction {
             .then_some((self.previous_producer_id, is_commit))
     }
 
+    /// Whether this is its current or its previous producer id.
+    pub(super) fn has_had(&self, producer_id: i64) -> bool {
+        [self.producer_id, self.previous_producer_id].contains(&producer_id)
+    }
+
     /// As it is written down.
     pub(super) fn value(&self) -> TransactionValue {
         TransactionValue {

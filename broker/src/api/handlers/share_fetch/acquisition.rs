@@ -9,11 +9,11 @@ use pillion_wire::messages::ShareFetchRequest;
 use pillion_wire::messages::share_fetch::{AcquiredRecords, PartitionData};
 use pillion_wire::{ErrorCode, Records};
 
-use super::start_offsets;
 use crate::api::dispatch::{Call, RequestResources};
 use crate::api::handlers::fetch::cold::{self, Part};
 use crate::api::handlers::share_acknowledge::coded;
 use crate::api::handlers::share_sessions::PartitionId;
+use crate::api::handlers::share_start_offsets;
 use crate::coordinator::share::Refusal;
 use crate::coordinator::share::coordinator::scan::{Scan, Wanted, readable_end};
 use crate::coordinator::share::coordinator::{Member, Position, Watch};
@@ -140,7 +140,7 @@ impl Acquisition {
         }
         if !uninitialized.is_empty() {
             let keys: Vec<_> = uninitialized.iter().map(|index: &usize| self.places[*index].key.clone()).collect();
-            let outcomes = start_offsets::initialize(&self.broker, &self.member.group, &keys).await;
+            let outcomes = share_start_offsets::initialize(&self.broker, &self.member.group, &keys).await;
             for (index, outcome) in uninitialized.into_iter().zip(outcomes) {
                 match outcome {
                     Ok(()) => (self.places[index].is_new, round) = (true, Round::Again),
@@ -259,7 +259,7 @@ impl Acquisition {
     /// The partitions with records or errors, and the slices that their records refer to.
     pub(super) fn finish(self) -> (Vec<(PartitionId, PartitionData)>, Vec<LogSlice>) {
         let new = self.places.iter().filter(|place| place.is_new && place.has_state);
-        drop(start_offsets::report(&self.broker, &self.member.group, new.map(|place| &place.key)));
+        drop(share_start_offsets::report(&self.broker, &self.member.group, new.map(|place| &place.key)));
         let data = |Place { key, partition, fetched, .. }: Place| {
             let (error_code, error_message) = coded(partition.map(|_| ()));
             let (records, acquired_records) = fetched.or_else(|| (error_code != 0).then(Default::default))?;

@@ -5,7 +5,6 @@
 //! in-flight limit has room again. The response has the log's batches as they are, with the acquired offsets in them.
 
 mod acquisition;
-mod start_offsets;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -3,8 +3,8 @@
 //! A partition that is missing from a listed topic is new to the group, and is read from its start. Kafka reads the list in
 //! the same way, and cannot read a listed partition that has no state.
 //!
-//! The first fetch creates the state. The group reserves its memory before it assigns the partition, because a start
-//! offset that could not be stored would skip the records that arrive in the meantime.
+//! The group reserves a partition's memory before it assigns the partition, and lists it once it has state. A topic that
+//! is created after the group subscribed to or listed its name is listed without partitions, so all of them are new.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,11 +26,11 @@ const WRITE_DELAY: Duration = Duration::from_millis(100);
 /// A change to the list. Topics are given as id, name and partitions.
 #[derive(Clone, Debug)]
 pub(crate) enum ShareTopicsChange {
-    /// An administrator sets offsets. The group must be empty, and is created if it is missing.
-    Add(Vec<(Uuid, String, Vec<i32>)>),
+    /// An administrator is about to set offsets. The group must be empty, and is created if it is missing.
+    Create,
     /// An administrator deletes offsets. The group must be empty.
     Remove(Vec<Uuid>),
-    /// A fetch has created or loaded the state of these partitions.
+    /// These partitions have state.
     Initialized(Vec<(Uuid, String, Vec<i32>)>),
 }
 
@@ -46,6 +46,16 @@ pub(crate) struct ShareTopicStatus {
 impl ModernGroup {
     pub(in super::super) fn share_topic(&self, id: Uuid, name: &str) -> ShareTopicStatus {
         ShareTopicStatus { listed: self.listed(id).map(<[i32]>::to_vec), reserved: self.reserved_partitions(id, name) }
+    }
+
+    /// The listed topics, or those that now have their names.
+    pub(in super::super) fn share_topic_ids(&self, limits: &GroupLimits) -> Vec<Uuid> {
+        self.share_topics.iter().filter_map(|topic| Some(limits.cluster.topic(&topic.name)?.id)).collect()
+    }
+
+    /// The subscribed topics that are not listed.
+    pub(in super::super) fn unstarted_share_topics(&self) -> Vec<Uuid> {
+        self.topics.values().map(|topic| topic.id).filter(|id| self.listed(*id).is_none()).collect()
     }
 
     fn listed(&self, id: Uuid) -> Option<&[i32]> {
@@ -67,12 +77,13 @@ impl ModernGroup {
         topics.map(missing).sum::<usize>() * share_partition_bytes(&self.id)
     }
 
-    /// Whether there is memory for the state of those topics that the group does not know yet.
+    /// Whether there is memory for the state of those topics that the group does not know yet. They cannot wait,
+    /// because their start offsets could not be stored.
     pub(super) fn admits_share_topics(&self, names: &[Arc<str>], limits: &GroupLimits) -> bool {
         let topics =
             names.iter().filter(|name| !self.topics.contains_key(*name)).filter_map(|name| limits.cluster.topic(name));
         let new: Vec<_> = topics.filter(|topic| self.listed(topic.id).is_none()).collect();
-        limits.memory.admits(Growth::New, self.missing_state_bytes(new.iter()), "a share group's new topics")
+        limits.memory.admits(Growth::Addition, self.missing_state_bytes(new.iter()), "a share group's new topics")
     }
 
     /// Removes the partitions whose state does not fit, which stay unassigned until it does. Returns whether all fit.
@@ -86,15 +97,17 @@ impl ModernGroup {
             return true;
         }
         topics.retain(|name, topic| {
-            let listed =
-                self.listed(topic.id).and_then(<[i32]>::last).map_or(0, |last| last.unsigned_abs() as usize + 1);
+            // An unlisted topic was admitted with its subscription. If it waited, it would be taken for a new one.
+            let Some(listed) = self.listed(topic.id) else { return true };
+            let listed = listed.last().map_or(0, |last| last.unsigned_abs() as usize + 1);
             topic.partitions = topic.partitions.min(listed.max(self.reserved_partitions(topic.id, name)));
             topic.partitions > 0
         });
         false
     }
 
-    /// Lists the topics that were created after a member had subscribed to them, so that none of their records is skipped.
+    /// Lists the topics that were created after the group had subscribed to or listed their names, so that none of their
+    /// records is skipped.
     pub(super) fn list_new_topics(&mut self, change: &mut Change<'_>) {
         if self.kind != Kind::Share || self.topics_version == Some(change.limits.cluster.topics_version()) {
             return;
@@ -103,13 +116,13 @@ impl ModernGroup {
         let new = subscribed
             .filter(|(name, topic)| self.reserved_partitions(topic.id, name) == 0 && self.listed(topic.id).is_none());
         let new: Vec<_> = new.map(|(name, topic)| (topic.id, name.to_string(), Vec::new())).collect();
-        if !new.is_empty() {
+        if !new.is_empty() || self.share_topics.iter().any(|topic| successor(topic, change.limits).is_some()) {
             // Only an administrator's changes are refused.
             let _ = self.change_share_topics(ShareTopicsChange::Initialized(new), change);
         }
     }
 
-    /// Applies a change, drops deleted topics, and returns the group epoch.
+    /// Applies a change, replaces or drops deleted topics, and returns the group epoch.
     pub(in super::super) fn change_share_topics(
         &mut self,
         request: ShareTopicsChange,
@@ -119,18 +132,32 @@ impl ModernGroup {
         if !self.members.is_empty() && !is_fetch {
             return Err(ErrorCode::NonEmptyGroup);
         }
-        let mut topics: BTreeMap<_, _> = self.share_topics.iter().map(|topic| (topic.id, topic.clone())).collect();
+        let mut topics = BTreeMap::new();
+        for topic in &self.share_topics {
+            if let Some(id) = successor(topic, change.limits) {
+                topics.entry(id).or_insert(ShareTopic { id, name: topic.name.clone(), partitions: Vec::new() });
+            } else {
+                topics.insert(topic.id, topic.clone());
+            }
+        }
         match request {
+            ShareTopicsChange::Create => {}
             ShareTopicsChange::Remove(ids) => ids.iter().for_each(|id| drop(topics.remove(id))),
-            ShareTopicsChange::Add(added) | ShareTopicsChange::Initialized(added) => {
+            ShareTopicsChange::Initialized(added) => {
                 for (id, name, partitions) in added {
                     let topic = topics.entry(id).or_insert(ShareTopic { id, name, partitions: Vec::new() });
                     topic.partitions = sorted(partitions.into_iter().chain(topic.partitions.iter().copied()));
                 }
             }
         }
-        let topics: Vec<_> =
-            topics.into_values().filter(|topic| change.limits.cluster.topic_name(topic.id).is_some()).collect();
+        // A deleted topic's name stays while a consumer may come back for a new topic of that name.
+        let is_wanted = |name: &str| {
+            self.members.is_empty()
+                || self.members.subscriptions().any(|one| one.topics.iter().any(|topic| **topic == *name))
+        };
+        let is_kept =
+            |topic: &ShareTopic| change.limits.cluster.topic_name(topic.id).is_some() || is_wanted(&topic.name);
+        let topics: Vec<_> = topics.into_values().filter(is_kept).collect();
         if topics == self.share_topics {
             return Ok(self.epoch);
         }
@@ -155,4 +182,9 @@ impl ModernGroup {
         self.lifecycle = super::Lifecycle::DeletingShareState;
         self.write(ModernRecord::ShareTopics(None), change);
     }
+}
+
+/// The id of the topic that was created with a listed topic's name after that one was deleted.
+fn successor(topic: &ShareTopic, limits: &GroupLimits) -> Option<Uuid> {
+    limits.cluster.topic(&topic.name).map(|current| current.id).filter(|id| *id != topic.id)
 }

@@ -91,7 +91,21 @@ impl GroupShard {
 
     /// What a share group knows of a topic; `None` if there is no such group.
     pub(crate) fn share_topic(&self, group_id: &str, (id, name): (Uuid, &str)) -> Option<ShareTopicStatus> {
-        Some(self.group(group_id).filter(|group| !group.is_dead())?.modern(Kind::Share)?.share_topic(id, name))
+        Some(self.live_share_group(group_id)?.share_topic(id, name))
+    }
+
+    /// The topics that a share group has started.
+    pub(crate) fn share_topic_ids(&self, group_id: &str) -> Vec<Uuid> {
+        self.live_share_group(group_id).map(|group| group.share_topic_ids(&self.limits)).unwrap_or_default()
+    }
+
+    /// The topics that a share group subscribes to and has not started.
+    pub(crate) fn unstarted_share_topics(&self, group_id: &str) -> Vec<Uuid> {
+        self.live_share_group(group_id).map(ModernGroup::unstarted_share_topics).unwrap_or_default()
+    }
+
+    fn live_share_group(&self, group_id: &str) -> Option<&ModernGroup> {
+        self.group(group_id).filter(|group| !group.is_dead())?.modern(Kind::Share)
     }
 
     /// Changes the list of a share group's partitions that have state.
@@ -109,7 +123,7 @@ impl GroupShard {
                 .with_modern(group_id, now, actions, |group, change| group.change_share_topics(request, change))
                 .unwrap_or(Err(ErrorCode::GroupIdNotFound)),
             None if group_id.is_empty() || group_id.len() > TEXT_BYTES_MAX => Err(ErrorCode::InvalidGroupId),
-            None if matches!(request, ShareTopicsChange::Add(_)) => {
+            None if matches!(request, ShareTopicsChange::Create) => {
                 let created = self.create(group_id, Kind::Share, now, actions, |group, change| {
                     group.write_empty(change);
                     Ok(group.change_share_topics(request, change)?)

@@ -107,6 +107,18 @@ fn without_memory_acknowledgements_cannot_fragment_the_state_but_consumers_progr
 }
 
 #[test]
+fn the_share_of_members_does_not_take_the_room_for_acknowledgements() {
+    let memory = CoordinatorMemory::new(Some(100_000));
+    let mut harness = Harness::new(&[], memory.clone());
+    harness.append(0, 100, true);
+    harness.fetch(1, 100, true);
+    let _others = (memory.transactional_ids.charge(62_000), memory.members.charge(15_000));
+    for offset in 0..100 {
+        assert_eq!(harness.acknowledge(1, &[(offset, offset, Accept)]), ErrorCode::None);
+    }
+}
+
+#[test]
 fn a_backoff_doubles_with_each_failed_delivery_and_survives_a_restart() {
     let mut harness = with_batches(&[("share.redelivery.backoff.ms", "1000")], &[1, 1]);
     assert_eq!(harness.fetch(1, 1, true), [(0, 1)]);

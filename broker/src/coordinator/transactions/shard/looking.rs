@@ -56,9 +56,14 @@ impl TransactionShard {
         })
     }
 
-    /// The producer ids whose epochs are used up, and whose last transaction was committed.
-    pub(crate) fn final_commits(&self) -> impl Iterator<Item = i64> {
-        self.final_outcomes.iter().filter(|(_, is_commit)| **is_commit).map(|(producer_id, _)| *producer_id)
+    /// The producer ids whose epochs are used up, and whether their last transaction was committed.
+    pub(crate) fn final_outcomes(&self) -> impl Iterator<Item = (i64, bool)> {
+        self.final_outcomes.iter().map(|(producer_id, is_commit)| (*producer_id, *is_commit))
+    }
+
+    /// The transactional id that has this producer id, or had it before its current one.
+    pub(crate) fn id_of_producer(&self, producer_id: i64) -> Option<Arc<str>> {
+        self.transactions.iter().find(|(_, one)| one.has_had(producer_id)).map(|(id, _)| Arc::clone(id))
     }
 
     /// When [`TransactionShard::expire`] is next to be called.

@@ -205,3 +205,15 @@ fn offsets_that_compaction_removed_are_skipped() {
     assert_eq!(consumer.acknowledge(&[(0, 0, &[ACCEPT]), (3, 4, &[ACCEPT])]), 0);
     assert_eq!(progress(&mut client), [(5, 0)]);
 }
+
+#[test]
+fn removing_a_backoff_releases_the_delayed_records() {
+    let broker = TestBroker::fresh(&SETTINGS);
+    let (mut client, topic_id) = queue(&broker, &["a"]);
+    configure(&mut client, &[("share.redelivery.backoff.ms", "3600000")]);
+    let mut consumer = Consumer::join(&broker, "a", topic_id);
+    assert_eq!(consumer.fetch(), [(0, 1)]);
+    assert_eq!((consumer.acknowledge(&[(0, 0, &[RELEASE])]), consumer.poll()), (0, vec![]));
+    configure(&mut client, &[("share.redelivery.backoff.ms", "0")]);
+    assert_eq!(consumer.poll(), [(0, 2)]);
+}

@@ -4,15 +4,19 @@ use std::collections::BTreeSet;
 
 use pillion_broker::SimulatedDisk;
 use pillion_wire::ErrorCode;
+use pillion_wire::messages::alter_share_group_offsets::{
+    AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+};
 use pillion_wire::messages::create_partitions::CreatePartitionsTopic;
 use pillion_wire::messages::share_group_heartbeat::ShareGroupHeartbeatResponse;
 use pillion_wire::messages::{
-    CreatePartitionsRequest, DeleteGroupsRequest, ShareFetchRequest, ShareGroupHeartbeatRequest,
+    AlterShareGroupOffsetsRequest, CreatePartitionsRequest, DeleteGroupsRequest, FindCoordinatorRequest,
+    InitProducerIdRequest, ShareFetchRequest, ShareGroupHeartbeatRequest,
 };
 use uuid::Uuid;
 
 use super::consumer::{Consumer, GROUP, TOPIC, acquired, progress, start_on};
-use crate::support::{Client, batch, create_topic, delete_topic, eventually, produce};
+use crate::support::{Client, TestBroker, batch, create_topic, delete_topic, eventually, produce};
 
 const BUDGET: [(&str, &str); 1] = [("memory.budget.bytes", "8388608")];
 
@@ -54,16 +58,39 @@ fn assigned(response: &ShareGroupHeartbeatResponse) -> BTreeSet<i32> {
     topics.flat_map(|topic| topic.partitions.clone()).collect()
 }
 
+/// Joins and leaves without a fetch.
+fn join_and_leave(broker: &TestBroker, topic_id: Uuid) {
+    let mut consumer = Consumer::join(broker, "a", topic_id);
+    assert_eq!(heartbeat(&mut consumer.client, GROUP, TOPIC, -1).error_code, 0);
+}
+
+fn fill_with_transactional_ids(client: &mut Client) {
+    let mut init = |id: usize| {
+        let transactional_id = Some(format!("{id:0width$}", width = if id < 50 { 4_000 } else { 1 }));
+        client.call(&FindCoordinatorRequest { key: "k".into(), key_type: 1, ..Default::default() }, 3);
+        let request = InitProducerIdRequest { transactional_id, transaction_timeout_ms: 60_000, ..Default::default() };
+        client.call(&request, 4).error_code
+    };
+    assert!((0..10_000).any(|id| init(id) == ErrorCode::PolicyViolation.code()));
+}
+
+/// Sets the start offsets of the first `count` partitions to 0, and returns their error codes.
+fn rewind(client: &mut Client, count: i32) -> Vec<i16> {
+    let start = |partition_index| AlterShareGroupOffsetsRequestPartition { partition_index, start_offset: 0 };
+    let partitions = (0..count).map(start).collect();
+    let topics = vec![AlterShareGroupOffsetsRequestTopic { topic_name: TOPIC.into(), partitions }];
+    let response = client.call(&AlterShareGroupOffsetsRequest { group_id: GROUP.into(), topics }, 0);
+    response.responses[0].partitions.iter().map(|partition| partition.error_code).collect()
+}
+
 #[test]
-fn the_first_fetch_starts_all_partitions_and_an_added_one_is_read_from_its_start() {
+fn a_subscription_starts_all_partitions_and_an_added_one_is_read_from_its_start() {
     let disk = SimulatedDisk::new();
     let broker = start_on(&disk, &[]);
     let mut client = broker.client();
     let topic_id = create_topic(&mut client, TOPIC, 2, &[("retention.ms", "-1")]);
     send(&mut client, 1);
-    let mut consumer = Consumer::join(&broker, "a", topic_id);
-    assert_eq!(consumer.poll(), []);
-    consumer.leave();
+    join_and_leave(&broker, topic_id);
     grow(&mut client, 3);
     [1, 2].into_iter().for_each(|partition| send(&mut client, partition));
     assert_eq!(progress(&mut client), [(0, 0), (1, 1), (0, 1)]);
@@ -99,9 +126,7 @@ fn without_memory_a_new_group_is_refused_and_added_partitions_wait() {
     let mut client = broker.client();
     let topic_id = create_topic(&mut client, TOPIC, 1, &[("retention.ms", "-1")]);
     create_topic(&mut client, "wide", 40, &[]);
-    let mut consumer = Consumer::join(&broker, "a", topic_id);
-    assert_eq!(consumer.poll(), []);
-    consumer.leave();
+    join_and_leave(&broker, topic_id);
 
     let mut others = Vec::new();
     let refused = loop {
@@ -127,4 +152,68 @@ fn without_memory_a_new_group_is_refused_and_added_partitions_wait() {
     client.call(&DeleteGroupsRequest { groups_names: others }, 2);
     eventually("the assignment", || assigned(&heartbeat(&mut client, GROUP, TOPIC, 0)).len() == 150);
     assert_eq!(fetch_from(&mut Consumer::join(&broker, "a", topic_id), 149), [(0, 1)]);
+}
+
+#[test]
+fn records_between_the_assignment_and_the_first_fetch_count_as_lag_and_are_delivered() {
+    let broker = start_on(&SimulatedDisk::new(), &[]);
+    let mut client = broker.client();
+    let topic_id = create_topic(&mut client, TOPIC, 1, &[("retention.ms", "-1")]);
+    send(&mut client, 0);
+    let mut consumer = Consumer::join(&broker, "a", topic_id);
+    eventually("the start offset", || !progress(&mut client).is_empty());
+    send(&mut client, 0);
+    assert_eq!(progress(&mut client), [(1, 1)]);
+    assert_eq!(fetch_from(&mut consumer, 0), [(1, 1)]);
+}
+
+#[test]
+fn a_topic_that_is_recreated_while_the_group_is_empty_is_read_from_its_start_even_when_ids_fill_the_pool() {
+    let broker = start_on(&SimulatedDisk::new(), &BUDGET);
+    let mut client = broker.client();
+    join_and_leave(&broker, create_topic(&mut client, TOPIC, 1, &[]));
+    delete_topic(&mut client, TOPIC);
+    let topic_id = create_topic(&mut client, TOPIC, 3, &[("retention.ms", "-1")]);
+    send(&mut client, 1);
+    fill_with_transactional_ids(&mut client);
+    assert_eq!(progress(&mut client), [(0, 0), (0, 1), (0, 0)]);
+    assert_eq!(fetch_from(&mut Consumer::join(&broker, "a", topic_id), 1), [(0, 1)]);
+}
+
+#[test]
+fn a_new_topic_that_waits_for_memory_counts_as_lag() {
+    let broker = start_on(&SimulatedDisk::new(), &BUDGET);
+    let mut client = broker.client();
+    Consumer::join(&broker, "a", Uuid::nil());
+    fill_with_transactional_ids(&mut client);
+    create_topic(&mut client, TOPIC, 150, &[("retention.ms", "-1")]);
+    send(&mut client, 149);
+    let joined = heartbeat(&mut client, GROUP, TOPIC, 0);
+    assert_eq!((joined.error_code, assigned(&joined)), (0, BTreeSet::new()));
+    assert_eq!(progress(&mut client)[149], (0, 1));
+}
+
+#[test]
+fn a_refused_reset_leaves_waiting_partitions_at_their_start() {
+    let disk = SimulatedDisk::new();
+    let broker = start_on(&disk, &BUDGET);
+    let mut client = broker.client();
+    let topic_id = create_topic(&mut client, TOPIC, 1, &[("retention.ms", "-1")]);
+    join_and_leave(&broker, topic_id);
+    fill_with_transactional_ids(&mut client);
+    grow(&mut client, 150);
+    send(&mut client, 149);
+    assert_eq!(rewind(&mut client, 150)[149], ErrorCode::KafkaStorageError.code());
+    broker.stop();
+    let broker = start_on(&disk, &[]);
+    assert_eq!(fetch_from(&mut Consumer::join(&broker, "a", topic_id), 149), [(0, 1)]);
+}
+
+#[test]
+fn a_reset_of_one_partition_starts_the_others_as_a_subscription_would() {
+    let broker = start_on(&SimulatedDisk::new(), &[]);
+    let mut client = broker.client();
+    create_topic(&mut client, TOPIC, 2, &[("retention.ms", "-1")]);
+    [0, 1].into_iter().for_each(|partition| send(&mut client, partition));
+    assert_eq!((rewind(&mut client, 1), progress(&mut client)), (vec![0], vec![(0, 1), (1, 0)]));
 }

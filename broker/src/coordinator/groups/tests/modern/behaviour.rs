@@ -140,10 +140,9 @@ fn offsets_expire_only_after_the_group_has_been_empty_for_the_retention_time() {
 
 #[test]
 fn a_share_group_admits_nobody_while_its_state_is_deleted() {
-    let (mut harness, cluster) = setup(1, |limits| limits.offsets_retention = Duration::ZERO);
+    let (mut harness, _) = setup(1, |limits| limits.offsets_retention = Duration::ZERO);
     let (group_id, waiter, mut actions) = (Arc::from(GROUP), harness.waiter(), Vec::new());
-    let add = ShareTopicsChange::Add(vec![(cluster.put("orders", 1), "orders".to_owned(), vec![0])]);
-    harness.shard.change_share_topics(&group_id, add, waiter, harness.now, &mut actions);
+    harness.shard.change_share_topics(&group_id, ShareTopicsChange::Create, waiter, harness.now, &mut actions);
     harness.settle(actions);
     assert_eq!(harness.answer(waiter), Some(Answer::ShareTopics(Ok(1))));
     harness.expire_offsets();
@@ -161,6 +160,17 @@ fn a_share_group_admits_nobody_while_its_state_is_deleted() {
     }
     harness.restart_compacted(0);
     assert_eq!(harness.shard.share_group(GROUP), Ok(None));
+}
+
+#[test]
+fn a_restart_does_not_take_an_assigned_share_topic_for_a_new_one() {
+    let (mut harness, cluster) = setup(1, |_| {});
+    let member = MemberHeartbeat { topics: Some(vec!["later".into(), "orders".into()]), ..joining("a") };
+    harness.beat_as(Kind::Share, &member).unwrap();
+    let later = cluster.put("later", 1);
+    harness.restart_compacted(0);
+    assert_eq!(harness.shard.share_topic_ids(GROUP), [later]);
+    assert_eq!(harness.shard.unstarted_share_topics(GROUP), [cluster.partitions("orders")[0].0]);
 }
 
 #[test]

@@ -125,3 +125,22 @@ async fn a_transaction_in_the_last_epoch_ends_as_its_producer_was_told() {
         node.end();
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_last_transaction_without_a_stored_outcome_is_aborted_with_a_warning() {
+    let later =
+        TransactionValue { producer_id: 8, partitions: Vec::new(), ..value(TransactionState::CompleteCommit, 5, 2) };
+    let node = left_with(i16::MAX, &[later]).await;
+    let file = tempfile::NamedTempFile::new().expect("a temporary file can be created");
+    let subscriber = tracing_subscriber::fmt().with_ansi(false).with_writer(file.reopen().expect("opens")).finish();
+    let (coordinator, state) = (Arc::clone(&node.coordinator), [Arc::clone(&node.state)]);
+    let lead = move || tracing::subscriber::with_default(subscriber, || coordinator.lead(&state));
+    tokio::task::spawn_blocking(lead).await.expect("leads");
+    node.until_stable("after taking over").await;
+    assert!((0..3).all(|index| node.committed(index).is_empty()));
+    let log = std::fs::read_to_string(file.path()).expect("reads");
+    for part in [ID, "may have acknowledged a commit", "pillion consume orders --partition 2 --from 0 --to 1"] {
+        assert!(log.contains(part), "{log}");
+    }
+    node.end();
+}

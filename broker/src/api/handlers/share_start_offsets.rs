@@ -1,10 +1,11 @@
 //! Gives new share partitions their start offsets.
 //!
-//! The first fetch of a topic starts all of its partitions as `share.auto.offset.reset` says. A partition that the group
-//! meets later was added since, and is read from its start.
+//! All partitions of a topic start together, as `share.auto.offset.reset` says, when the group first meets the topic: in
+//! a heartbeat, an offset reset or a fetch. A partition that the group meets later was added since, and is read from its start.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use pillion_wire::ErrorCode;
 use tokio::sync::oneshot;
@@ -12,6 +13,7 @@ use uuid::Uuid;
 
 use crate::config::group::OffsetReset;
 use crate::coordinator::groups::coordinator::{ShareTopicStatus, ShareTopicsChange};
+use crate::coordinator::runtime::{Growth, share_partition_bytes};
 use crate::coordinator::share::coordinator::{Pending, Start};
 use crate::coordinator::share::key::ShareKey;
 use crate::coordinator::share::{Refusal, UNAVAILABLE};
@@ -21,6 +23,27 @@ use crate::state::BrokerState;
 
 const NO_GROUP: Refusal =
     (ErrorCode::UnknownTopicOrPartition, "no share group has this id. Join it with ShareGroupHeartbeat");
+
+/// The longest time that a heartbeat waits for start offsets. The next heartbeat or fetch tries again.
+const HEARTBEAT_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The pause before another attempt while the share coordinator loads.
+const LOADING_PAUSE: Duration = Duration::from_millis(20);
+
+/// Starts the subscribed topics that the group has not started yet, so that a consumer whose first fetch is late skips nothing.
+pub(super) async fn start_subscribed(broker: &Arc<BrokerState>, group: &Arc<str>) {
+    let key = |topic_id| ShareKey { group: Arc::clone(group), topic_id, partition: 0 };
+    let keys: Vec<_> = broker.groups.unstarted_share_topics(group).into_iter().map(key).collect();
+    if keys.is_empty() {
+        return;
+    }
+    let is_loading = |outcome: &Result<(), Refusal>| matches!(outcome, Err((ErrorCode::CoordinatorLoadInProgress, _)));
+    let start = async {
+        while initialize(broker, group, &keys).await.iter().any(is_loading) {
+            tokio::time::sleep(LOADING_PAUSE).await;
+        }
+    };
+    let _ = tokio::time::timeout(HEARTBEAT_WAIT_MAX, start).await;
+}
 
 /// Initializes share partitions of a group, and returns each one's outcome once it is durable.
 pub(super) async fn initialize(
@@ -38,7 +61,7 @@ pub(super) async fn initialize(
     for (key, pending) in begun {
         outcomes.insert(key, async { pending?.outcome().await }.await);
     }
-    // The group must know the topic before this fetch delivers from it. A later fetch repeats a report that failed.
+    // The group must know the topic before a fetch delivers from it. A later fetch repeats a report that failed.
     let _ = report(broker, group, outcomes.iter().filter(|(_, outcome)| outcome.is_ok()).map(|(key, _)| key)).await;
     let deleted = Err((ErrorCode::UnknownTopicId, "the topic was deleted"));
     keys.iter().map(|key| outcomes.get(key).copied().unwrap_or(deleted)).collect()
@@ -62,11 +85,13 @@ fn begin_all(broker: &BrokerState, group: &Arc<str>, wanted: BTreeMap<Uuid, BTre
     let (topics, mut begun) = (broker.topics.snapshot(), Vec::new());
     for (topic, wanted) in wanted.iter().filter_map(|(id, wanted)| Some((topics.by_id(id)?, wanted))) {
         let status = broker.groups.share_topic(group, topic).map_err(group_refusal)?.ok_or(NO_GROUP)?;
+        let is_first = status.listed.is_none();
+        let admitted = if is_first { admit(broker, group, topic, &status) } else { Ok(()) };
         for (index, partition) in topic.partitions.iter().enumerate() {
-            if status.listed.is_none() || wanted.contains(&partition.index()) {
+            if is_first || wanted.contains(&partition.index()) {
                 let key = ShareKey { group: Arc::clone(group), topic_id: topic.id, partition: partition.index() };
-                let (log_epoch, is_reserved) = (broker.leader_epoch(), index < status.reserved);
-                let pending = start_offset(broker, group, &status, partition).map(|offset| {
+                let (log_epoch, is_reserved) = (broker.leader_epoch(), is_first || index < status.reserved);
+                let pending = admitted.and_then(|()| start_offset(broker, group, &status, partition)).map(|offset| {
                     broker.shares.start_at(&key, Start { offset, log_epoch, replaces: false, is_reserved }, check_group)
                 });
                 begun.push((key, pending));
@@ -74,6 +99,19 @@ fn begin_all(broker: &BrokerState, group: &Arc<str>, wanted: BTreeMap<Uuid, BTre
         }
     }
     Ok(begun)
+}
+
+/// Checks that all partitions of a topic can start. One that was left out would later be taken for an added one.
+fn admit(broker: &BrokerState, group: &str, topic: &Topic, status: &ShareTopicStatus) -> Result<(), Refusal> {
+    if broker.shares.is_loading() {
+        return Err((ErrorCode::CoordinatorLoadInProgress, UNAVAILABLE));
+    }
+    let memory = broker.shares.memory();
+    let bytes = topic.partitions.len() * share_partition_bytes(group);
+    if status.reserved > 0 || memory.admits(Growth::Addition, bytes, "a share group's new topic") {
+        return Ok(());
+    }
+    Err((ErrorCode::KafkaStorageError, memory.shortage()))
 }
 
 fn start_offset(
