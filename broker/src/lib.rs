@@ -58,4 +58,5 @@ pub mod internal {
     pub use crate::config::broker_settings;
     pub use crate::security::authentication::jaas::{LoginModule, parse as parse_jaas};
     pub use crate::security::authentication::warnings::security_warnings;
+    pub use crate::server::observer::credentials_version;
 }

@@ -57,6 +57,12 @@ pub enum Unready {
     },
 }
 
+/// A number that changes whenever a stored password is set or deleted; `None` once the broker has stopped.
+#[must_use]
+pub fn credentials_version(observer: &BrokerObserver) -> Option<u64> {
+    Some(observer.observed.state.upgrade()?.authentication.credentials.version())
+}
+
 impl BrokerObserver {
     pub(crate) fn new(observed: Observed, membership: Option<Arc<dyn Membership>>) -> Self {
         Self { observed, membership, visibility: Visibility::default() }
@@ -113,13 +119,6 @@ impl BrokerObserver {
     #[must_use]
     pub fn healed_ranges(&self) -> Option<u64> {
         Some(self.observed.state.upgrade()?.metrics.damage.healed.get())
-    }
-
-    /// A number that changes whenever a stored password is set or deleted; `None` once the broker has stopped.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn credentials_version(&self) -> Option<u64> {
-        Some(self.observed.state.upgrade()?.authentication.credentials.version())
     }
 
     /// The counts of logins, and the expiry of the listeners' certificates; `None` once the broker has stopped.

@@ -88,7 +88,7 @@ impl Verifier {
     }
 
     fn credentials_version(&self) -> Option<u64> {
-        self.watched.broker()?.credentials_version()
+        pillion_broker::internal::credentials_version(&self.watched.broker()?)
     }
 
     fn accepted_role(&self, id: &UserId) -> Option<Role> {
