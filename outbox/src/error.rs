@@ -1,4 +1,4 @@
-//! Why an event was not written, or an id not remembered.
+//! The crate's errors.
 
 /// What can go wrong. After [`Error::TokioPostgres`] or [`Error::Sqlx`] the transaction is aborted: roll it back.
 #[derive(Debug, thiserror::Error)]
@@ -11,10 +11,10 @@ pub enum Error {
     TableName(String),
     /// The database refused, or the connection is gone.
     #[cfg(feature = "tokio-postgres")]
-    #[error("the row could not be inserted")]
+    #[error("the SQL statement failed")]
     TokioPostgres(#[from] tokio_postgres::Error),
     /// The database refused, or the connection is gone.
     #[cfg(feature = "sqlx")]
-    #[error("the row could not be inserted")]
+    #[error("the SQL statement failed")]
     Sqlx(#[from] ::sqlx::Error),
 }

@@ -3,6 +3,8 @@
 //! A service inserts its events in the transaction that makes them true; a connector publishes each committed row.
 //! [`outbox::insert`] writes the row that Debezium's outbox event router and pillion expect, with the trace context of
 //! the current span. [`inbox::once`] lets a consumer act upon an event once, however often it is delivered.
+//! [`received`] takes the events that a subscription delivers into the database, so the service needs no Kafka client.
+//! [`scheduled`] sets, moves and cancels timeouts.
 //!
 //! ```no_run
 //! use pillion_outbox::{Event, outbox};
@@ -17,8 +19,8 @@
 //! # }
 //! ```
 //!
-//! [`outbox`] and [`inbox`] are for tokio-postgres, whose transactions deadpool-postgres and bb8-postgres lend too. With
-//! the feature `sqlx`, `sqlx::outbox` and `sqlx::inbox` are the same for sqlx.
+//! These modules are for tokio-postgres, whose transactions deadpool-postgres and bb8-postgres lend too. With
+//! the feature `sqlx`, the module `sqlx` has the same for sqlx.
 //!
 //! What is the current span: [`opentelemetry::Context::current`], which tracing-opentelemetry (0.31 and later) keeps at
 //! the entered `tracing` span. Service and crate must use one version of `opentelemetry`; else the column stays NULL, or
@@ -32,13 +34,21 @@ mod event;
 pub mod inbox;
 #[cfg(feature = "tokio-postgres")]
 pub mod outbox;
+#[cfg(feature = "tokio-postgres")]
+pub mod received;
+mod received_event;
+#[cfg(feature = "tokio-postgres")]
+pub mod scheduled;
 #[cfg(feature = "sqlx")]
 pub mod sqlx;
 mod statement;
 mod table;
+mod timer;
 mod trace;
 
 pub use error::Error;
 pub use event::Event;
+pub use received_event::ReceivedEvent;
 pub use statement::INBOX_TABLE;
 pub use table::Table;
+pub use timer::{Due, Selector};

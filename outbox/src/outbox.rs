@@ -115,20 +115,27 @@ async fn insert_chunks(
 
 async fn insert_rows(transaction: &Transaction<'_>, table: &str, events: &[Event]) -> Result<(), Error> {
     let contexts: Vec<Option<String>> = events.iter().map(Event::tracing_span_context).collect();
-    let mut parameters: Vec<(&(dyn ToSql + Sync), Type)> = Vec::with_capacity(events.len() * 6);
+    let mut parameters = Vec::with_capacity(events.len() * 6);
     for (event, context) in events.iter().zip(&contexts) {
-        parameters.push((&event.id, Type::UUID));
-        parameters.push((&event.aggregate_type, Type::TEXT));
-        parameters.push((&event.aggregate_id, Type::TEXT));
-        parameters.push((&event.event_type, Type::TEXT));
-        match &event.payload {
-            Payload::Null => {}
-            Payload::Json(value) => parameters.push((value, Type::JSONB)),
-            Payload::Bytes(bytes) => parameters.push((bytes, Type::BYTEA)),
-        }
-        parameters.push((context, Type::TEXT));
+        bind_event(&mut parameters, event, context);
     }
     // With the types given there is no round trip to prepare it, and poolers that know no prepared statements can stay.
     transaction.execute_typed(&statement::insert(table, events), &parameters).await?;
     Ok(())
+}
+
+pub(crate) type Parameters<'a> = Vec<(&'a (dyn ToSql + Sync), Type)>;
+
+/// Adds the parameters of an event's row.
+pub(crate) fn bind_event<'a>(parameters: &mut Parameters<'a>, event: &'a Event, context: &'a Option<String>) {
+    parameters.push((&event.id, Type::UUID));
+    parameters.push((&event.aggregate_type, Type::TEXT));
+    parameters.push((&event.aggregate_id, Type::TEXT));
+    parameters.push((&event.event_type, Type::TEXT));
+    match &event.payload {
+        Payload::Null => {}
+        Payload::Json(value) => parameters.push((value, Type::JSONB)),
+        Payload::Bytes(bytes) => parameters.push((bytes, Type::BYTEA)),
+    }
+    parameters.push((context, Type::TEXT));
 }

@@ -2,3 +2,5 @@
 
 pub mod inbox;
 pub mod outbox;
+pub mod received;
+pub mod scheduled;

@@ -33,6 +33,11 @@ impl Table {
     pub(crate) fn quoted(&self) -> &str {
         &self.quoted
     }
+
+    /// The quoted name of the function `<table>_<operation>` in the table's schema.
+    pub(crate) fn function(&self, operation: &str) -> String {
+        format!("{}_{operation}\"", self.quoted.trim_end_matches('"'))
+    }
 }
 
 impl FromStr for Table {

@@ -5,8 +5,8 @@
 use std::fmt::Write as _;
 
 use opentelemetry::Context;
-use opentelemetry::baggage::BaggageExt as _;
-use opentelemetry::trace::TraceContextExt as _;
+use opentelemetry::baggage::{BaggageExt as _, KeyValueMetadata};
+use opentelemetry::trace::{SpanContext, SpanId, TraceContextExt as _, TraceFlags, TraceId};
 
 /// Bytes of baggage that are sent (W3C Baggage, limits); more than that is left out, for a cut list would be a lie.
 const BAGGAGE_BYTES_MAX: usize = 8192;
@@ -27,6 +27,42 @@ pub(crate) fn tracing_span_context(context: &Context) -> Option<String> {
         push_line(&mut text, "baggage", &baggage);
     }
     (!text.is_empty()).then_some(text)
+}
+
+/// Reads the text that a subscription writes, and ignores its invalid parts.
+pub(crate) fn parse(text: &str) -> Context {
+    let value = |name: &str| {
+        let escaped = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('=')).unwrap_or_default();
+        // Valid W3C headers need only these two escapes.
+        escaped.split("\\\\").map(|part| part.replace("\\t", "\t")).collect::<Vec<_>>().join("\\")
+    };
+    let context = Context::new().with_baggage(value("baggage").split(',').filter_map(baggage_member));
+    match span_context(&value("traceparent"), &value("tracestate")) {
+        Some(span) => context.with_remote_span_context(span),
+        None => context,
+    }
+}
+
+fn span_context(traceparent: &str, tracestate: &str) -> Option<SpanContext> {
+    let mut parts = traceparent.split('-').skip(1);
+    let (trace_id, span_id) = (TraceId::from_hex(parts.next()?).ok()?, SpanId::from_hex(parts.next()?).ok()?);
+    let flags = TraceFlags::new(u8::from_str_radix(parts.next()?, 16).ok()?);
+    let state = tracestate.split(',').map(str::trim).collect::<Vec<_>>().join(",").parse().unwrap_or_default();
+    Some(SpanContext::new(trace_id, span_id, flags, true, state)).filter(SpanContext::is_valid)
+}
+
+/// Reads `key=value;metadata`, whose value is percent-encoded.
+fn baggage_member(member: &str) -> Option<KeyValueMetadata> {
+    let (pair, metadata) = member.split_once(';').unwrap_or((member, ""));
+    let (key, encoded) = pair.split_once('=')?;
+    let mut parts = encoded.trim().split('%');
+    let mut value = Vec::from(parts.next()?);
+    for part in parts {
+        let (digits, rest) = part.split_at_checked(2)?;
+        value.push(u8::from_str_radix(digits, 16).ok()?);
+        value.extend(rest.bytes());
+    }
+    Some(KeyValueMetadata::new(key.trim().to_owned(), String::from_utf8_lossy(&value).into_owned(), metadata))
 }
 
 fn push_line(text: &mut String, name: &str, value: &str) {

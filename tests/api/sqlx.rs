@@ -2,8 +2,20 @@
 
 pub struct AssertSqlSafe;
 pub struct Error(Box<dyn std::error::Error + Send + Sync>);
+pub struct PgConnection;
 pub struct Postgres;
 pub struct Transaction<'c, DB>(&'c DB);
+
+pub trait Row {}
+
+pub mod postgres {
+    pub struct PgArguments;
+    pub struct PgRow;
+}
+
+pub mod query {
+    pub struct Query<'q, DB, A>(&'q DB, A);
+}
 
 pub mod types {
     pub struct Json;

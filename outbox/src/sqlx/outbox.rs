@@ -1,5 +1,7 @@
 //! Writing events, with sqlx.
 
+use ::sqlx::postgres::PgArguments;
+use ::sqlx::query::Query;
 use ::sqlx::types::Json;
 use ::sqlx::{AssertSqlSafe, Postgres, Transaction};
 use uuid::Uuid;
@@ -94,17 +96,23 @@ async fn insert_chunks(
 
 async fn insert_rows(transaction: &mut Transaction<'_, Postgres>, table: &str, events: &[Event]) -> Result<(), Error> {
     // The table's name is quoted, and everything else is a parameter.
-    let mut query = ::sqlx::query(AssertSqlSafe(statement::insert(table, events)));
-    for event in events {
-        query = query.bind(event.id).bind(&event.aggregate_type).bind(&event.aggregate_id).bind(&event.event_type);
-        query = match &event.payload {
-            Payload::Null => query,
-            Payload::Json(value) => query.bind(Json(value)),
-            Payload::Bytes(bytes) => query.bind(bytes.as_slice()),
-        };
-        query = query.bind(event.tracing_span_context());
-    }
+    let query = ::sqlx::query(AssertSqlSafe(statement::insert(table, events)));
+    let query = events.iter().fold(query, bind_event);
     // A statement of many rows is one of many lengths: none is kept prepared.
     query.persistent(events.len() == 1).execute(&mut **transaction).await?;
     Ok(())
+}
+
+/// Adds the parameters of an event's row.
+pub(super) fn bind_event<'q>(
+    mut query: Query<'q, Postgres, PgArguments>,
+    event: &Event,
+) -> Query<'q, Postgres, PgArguments> {
+    query = query.bind(event.id).bind(&event.aggregate_type).bind(&event.aggregate_id).bind(&event.event_type);
+    query = match &event.payload {
+        Payload::Null => query,
+        Payload::Json(value) => query.bind(Json(value)),
+        Payload::Bytes(bytes) => query.bind(bytes.as_slice()),
+    };
+    query.bind(event.tracing_span_context())
 }

@@ -3,7 +3,7 @@ use opentelemetry::trace::{SpanContext, SpanId, TraceContextExt as _, TraceFlags
 use opentelemetry::{Context, KeyValue};
 use pillion_trace_context::TracingSpanContext;
 
-use super::tracing_span_context;
+use super::{parse, tracing_span_context};
 
 const TRACEPARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
@@ -58,4 +58,24 @@ fn baggage_too_long_to_send_is_left_out() {
     let context = sampled().with_baggage((0..20).map(|number| KeyValue::new(format!("k{number}"), " ".repeat(200))));
     assert!(context.baggage().to_string().len() > super::BAGGAGE_BYTES_MAX, "each blank takes three bytes");
     assert_eq!(tracing_span_context(&context), Some(format!("traceparent={TRACEPARENT}")));
+}
+
+#[test]
+fn a_context_survives_the_way_through_pillion() {
+    let state = TraceState::from_key_value([("vendor", "a\\tb:c"), ("other", "1")]).unwrap();
+    let sent = context("4bf92f3577b34da6a3ce929d0e0e4736", 3, state)
+        .with_baggage([KeyValue::new("tenant", "blue = gr\u{fc}n, \\ 5%")]);
+    let published = TracingSpanContext::parse(&tracing_span_context(&sent).unwrap()).unwrap();
+    let received = parse(&TracingSpanContext::format(&published));
+    assert_eq!(received.span().span_context(), sent.span().span_context());
+    assert_eq!(received.baggage().get("tenant"), sent.baggage().get("tenant"));
+}
+
+#[test]
+fn invalid_parts_of_a_received_context_are_ignored() {
+    for text in ["", "traceparent", "traceparent=00-0-0-01", "traceparent=00-\u{fc}", "baggage=,;,=,a=%,b=%1\u{fc}"] {
+        assert_eq!(tracing_span_context(&parse(text)), None, "{text}");
+    }
+    let received = parse(&format!("traceparent={TRACEPARENT}\ntracestate=?\nbaggage=x,\\ta = 1;p"));
+    assert_eq!(tracing_span_context(&received), Some(format!("traceparent={TRACEPARENT}\nbaggage=a=1;p")));
 }

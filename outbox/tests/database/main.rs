@@ -4,6 +4,8 @@
 
 mod inbox;
 mod outbox;
+mod received;
+mod scheduled;
 mod service;
 #[cfg(feature = "sqlx")]
 mod sqlx;

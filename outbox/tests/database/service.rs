@@ -38,3 +38,35 @@ pub(crate) async fn rows(client: &Client, table: &str) -> Result<Vec<Row>> {
 pub(crate) async fn count(client: &Client, table: &str) -> Result<i64> {
     Ok(client.query_one(&format!("SELECT count(*) FROM {table}"), &[]).await?.get(0))
 }
+
+/// The trace context of the events that [`deliver`] inserts.
+pub(crate) const CONTEXT: &str =
+    "traceparent=00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01\ntracestate=vendor=1\nbaggage=tenant=7";
+
+/// Creates a subscription's table with pillion's own SQL, and inserts two events of the key `42` and a binary one.
+pub(crate) async fn deliver(client: &Client, schema: &str, name: &str) -> Result<()> {
+    let mut sql = format!("CREATE SCHEMA IF NOT EXISTS {schema};");
+    let template = include_str!("../../../cdc/src/subscription/schema.sql");
+    for (index, part) in template.split(['{', '}']).enumerate() {
+        sql += &match part.strip_prefix("table") {
+            _ if index % 2 == 0 => part.to_owned(),
+            Some(suffix) => format!("{schema}.\"{name}{suffix}\""),
+            None if part.starts_with("index") => format!("\"{name}_{part}\""),
+            None if ["comment", "channel"].contains(&part) => format!("'{name}'"),
+            None => format!("{{{part}}}"),
+        };
+    }
+    sql += &format!(
+        "INSERT INTO {schema}.\"{name}\"
+             (record_offset, lane, id, type, key, payload, encoding, topic, partition, tracingspancontext)
+         VALUES (0, 1, 'a', 'Placed', '42', '[100]', 'utf8', 'orders', 0, '{CONTEXT}'),
+                (1, 1, 'b', 'Deleted', '42', NULL, 'utf8', 'orders', 0, NULL),
+                (2, 2, NULL, NULL, '/w==', 'AP8=', 'base64', 'orders', 0, NULL)"
+    );
+    Ok(client.batch_execute(&sql).await?)
+}
+
+/// An outbox with the further columns of `pillion outbox init --scheduled` that a service writes.
+pub(crate) fn scheduled_table(name: &str, payload: &str) -> String {
+    format!("{}; ALTER TABLE {name} ADD deliver_at timestamptz NOT NULL, ADD error text", outbox_table(name, payload))
+}

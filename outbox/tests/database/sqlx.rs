@@ -1,16 +1,20 @@
+use std::time::{Duration, SystemTime};
+
 use anyhow::Result;
 use opentelemetry::Context;
 use opentelemetry::context::FutureExt as _;
 use opentelemetry::trace::{TraceContextExt as _, Tracer as _, TracerProvider as _};
 use opentelemetry_sdk::trace::SdkTracerProvider;
-use pillion_outbox::Event;
 use pillion_outbox::sqlx::inbox::{self, Inbox};
 use pillion_outbox::sqlx::outbox::{self, Outbox};
+use pillion_outbox::sqlx::received::{self, Received};
+use pillion_outbox::sqlx::scheduled;
+use pillion_outbox::{Due, Event, Selector};
 use serde_json::json;
-use sqlx::PgPool;
+use sqlx::{Connection as _, PgConnection, PgPool};
 use uuid::Uuid;
 
-use crate::service::{count, database, outbox_table, rows};
+use crate::service::{CONTEXT, count, database, deliver, outbox_table, rows, scheduled_table};
 
 #[tokio::test]
 async fn events_are_written_with_the_current_span_and_gone_after_a_rollback() -> Result<()> {
@@ -79,5 +83,74 @@ async fn an_event_is_acted_upon_once_and_forgotten_with_a_rollback() -> Result<(
         assert_eq!(Inbox::new("other".parse()?).once(&mut transaction, event).await?, is_first);
         transaction.commit().await?;
     }
+    Ok(())
+}
+
+#[tokio::test]
+async fn events_are_taken_in_order_per_key_and_continue_their_trace() -> Result<()> {
+    let (server, client) = database().await?;
+    let mut connection = PgConnection::connect(&server.url()).await?;
+    deliver(&client, "public", "received_events").await?;
+    let mut transaction = connection.begin().await?;
+    let [placed, binary] = &received::take(&mut transaction, 10).await?[..] else { panic!("one event per key") };
+    assert_eq!((placed.id.as_deref(), placed.event_type.as_deref()), (Some("a"), Some("Placed")));
+    assert_eq!((placed.topic.as_str(), placed.key_text(), placed.json()?), ("orders", Some("42"), [100]));
+    assert_eq!((&binary.key, &binary.payload), (&Some(vec![255]), &Some(vec![0, 255])));
+    assert!(binary.key_text().is_none() && binary.json::<u8>().is_err());
+    outbox::insert(&mut transaction, Event::new("payment", 42, "Paid").traced_by(&placed.context())).await?;
+    transaction.commit().await?;
+    assert_eq!(rows(&client, "outbox").await?[0].4.as_deref(), Some(CONTEXT));
+    assert!(!received::fail(&mut connection, placed, "too late").await?);
+
+    let mut transaction = connection.begin().await?;
+    assert_eq!(received::take(&mut transaction, 1).await?[0].json::<Option<u8>>()?, None);
+    assert_eq!(received::take(&mut transaction, 1).await?, []);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_failure_is_recorded_only_after_the_rollback() -> Result<()> {
+    let (server, client) = database().await?;
+    let mut connection = PgConnection::connect(&server.url()).await?;
+    deliver(&client, "billing", "In box").await?;
+    let table = Received::new("billing.In box".parse()?);
+    let mut transaction = connection.begin().await?;
+    let event = table.take(&mut transaction, 1).await?.remove(0);
+    assert!(table.fail(&mut transaction, &event, "too early").await.is_err());
+    drop(transaction);
+    assert!(table.fail(&mut connection, &event, "it's \0").await?);
+
+    let retry = "UPDATE billing.\"In box\" SET retry_at = NULL WHERE retry_at > received_at RETURNING error";
+    assert_eq!(client.query_one(retry, &[]).await?.get::<_, &str>(0), "it's \\0");
+    let mut transaction = connection.begin().await?;
+    let again = table.take(&mut transaction, 1).await?.remove(0);
+    assert_eq!((again.seq, again.attempts), (event.seq, 1));
+    Ok(())
+}
+
+#[tokio::test]
+async fn only_the_selected_events_are_moved_or_cancelled() -> Result<()> {
+    let (server, client) = database().await?;
+    let mut connection = PgConnection::connect(&server.url()).await?;
+    client.batch_execute(&scheduled_table("scheduled_events", "jsonb")).await?;
+    let in_an_hour = Due::After(Duration::from_hours(1));
+    let mut transaction = connection.begin().await?;
+    let reminder = Event::new("order", 42, "Remind").json(&[1])?.trace_context(CONTEXT);
+    let reminder = Selector::id(scheduled::schedule(&mut transaction, reminder, in_an_hour).await?);
+    for (aggregate_type, id) in [("order", 42), ("order", 42), ("order", 43), ("parcel", 42)] {
+        scheduled::schedule(&mut transaction, Event::new(aggregate_type, id, "TimedOut"), in_an_hour).await?;
+    }
+    let timeouts = Selector::new("order", 42, "TimedOut");
+    for waiting in [2, 0] {
+        assert_eq!(scheduled::reschedule(&mut transaction, &timeouts, in_an_hour).await?, waiting);
+        assert_eq!(scheduled::cancel(&mut transaction, &timeouts).await?, waiting);
+    }
+    let fixed = Due::At(SystemTime::UNIX_EPOCH + Duration::new(4_102_444_800, 1));
+    assert_eq!(scheduled::reschedule(&mut transaction, &reminder, fixed).await?, 1);
+    transaction.commit().await?;
+
+    assert_eq!(count(&client, "scheduled_events WHERE deliver_at - now() BETWEEN '30 min' AND '1 hour'").await?, 2);
+    let moved = rows(&client, "scheduled_events WHERE deliver_at = '2100-01-01 00:00:00.000001Z'").await?;
+    assert_eq!(moved, [("order".into(), "42".into(), "Remind".into(), Some("[1]".into()), Some(CONTEXT.into()))]);
     Ok(())
 }

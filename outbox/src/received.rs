@@ -1,0 +1,97 @@
+//! Handling the events that a subscription delivers, with tokio-postgres.
+//!
+//! ```no_run
+//! use pillion_outbox::{Event, ReceivedEvent, outbox, received};
+//! # type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
+//!
+//! async fn handle(transaction: tokio_postgres::Transaction<'_>, event: &ReceivedEvent) -> Result<()> {
+//!     let order_id = event.key_text().ok_or("the event has no key")?;
+//!     let paid = Event::new("payment", order_id, "PaymentCompleted").traced_by(&event.context());
+//!     outbox::insert(&transaction, paid).await?;
+//!     Ok(transaction.commit().await?)
+//! }
+//!
+//! # async fn work(client: &mut tokio_postgres::Client) -> Result<()> {
+//! let transaction = client.transaction().await?;
+//! let Some(event) = received::take(&transaction, 1).await?.pop() else { return Ok(()) };
+//! // A failed handler drops the transaction, which rolls it back.
+//! if let Err(error) = handle(transaction, &event).await {
+//!     received::fail(client, &event, &error.to_string()).await?;
+//! }
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! An idle worker can `LISTEN` on the table's unqualified name. It should still check every second, because retries
+//! send no notification.
+
+use tokio_postgres::types::Type;
+use tokio_postgres::{Client, Row, Transaction};
+
+use crate::statement::{self, RECEIVED};
+use crate::{Error, ReceivedEvent, Table};
+
+/// Deletes and returns up to `max_events` events of the table `received_events`, at most one per topic and key. It does
+/// not wait for events. A rollback returns them to the table.
+///
+/// # Errors
+/// When the statement fails, which aborts the transaction.
+pub async fn take(transaction: &Transaction<'_>, max_events: u16) -> Result<Vec<ReceivedEvent>, Error> {
+    Received::new(Table::new(RECEIVED)?).take(transaction, max_events).await
+}
+
+/// Records a handler's failure, and delays the event and its key: for one second at first, doubling to five minutes.
+/// Returns `false` if the event has been handled or discarded meanwhile.
+///
+/// Roll back the transaction that took the event first. On another connection, this would wait for that transaction.
+///
+/// # Errors
+/// When the statement fails, or the connection's transaction still holds the event.
+pub async fn fail(client: &Client, event: &ReceivedEvent, reason: &str) -> Result<bool, Error> {
+    Received::new(Table::new(RECEIVED)?).fail(client, event, reason).await
+}
+
+/// A subscription's table of another name.
+#[derive(Debug, Clone)]
+pub struct Received {
+    table: Table,
+}
+
+impl Received {
+    /// For a table that `pillion subscription init` has created.
+    pub fn new(table: Table) -> Self {
+        Self { table }
+    }
+
+    /// As [`take`](take()).
+    ///
+    /// # Errors
+    /// As [`take`](take()).
+    pub async fn take(&self, transaction: &Transaction<'_>, max_events: u16) -> Result<Vec<ReceivedEvent>, Error> {
+        let (take, max_events) = (statement::take(&self.table), i32::from(max_events));
+        transaction.query_typed(&take, &[(&max_events, Type::INT4)]).await?.iter().map(decode).collect()
+    }
+
+    /// As [`fail`](fail()).
+    ///
+    /// # Errors
+    /// As [`fail`](fail()).
+    pub async fn fail(&self, client: &Client, event: &ReceivedEvent, reason: &str) -> Result<bool, Error> {
+        let (fail, reason) = (statement::fail(&self.table), statement::without_nul(reason));
+        Ok(client.query_typed_one(&fail, &[(&event.seq, Type::INT8), (&reason, Type::TEXT)]).await?.try_get(0)?)
+    }
+}
+
+fn decode(row: &Row) -> Result<ReceivedEvent, Error> {
+    Ok(ReceivedEvent {
+        seq: row.try_get("seq")?,
+        id: row.try_get("id")?,
+        event_type: row.try_get("type")?,
+        key: row.try_get("key")?,
+        payload: row.try_get("payload")?,
+        headers: row.try_get("headers")?,
+        topic: row.try_get("topic")?,
+        attempts: row.try_get("attempts")?,
+        trace_context: row.try_get("tracingspancontext")?,
+    })
+}
