@@ -31,9 +31,11 @@ pub mod publish;
 mod readback;
 mod registry;
 pub mod router;
+mod schedule;
 mod setup;
 mod source;
 mod status;
+mod subscription;
 
 pub use admin::snapshot::{SnapshotRequest, SnapshotRequestError, SnapshotRequested, request_snapshot};
 pub use capture::CaptureOptions;
@@ -61,4 +63,13 @@ pub mod internal {
     pub use crate::admin::snapshot::request_resync;
     pub use crate::capture::{TransformOptions, capture_settings, check_transform, is_envelope_field, is_mask};
     pub use crate::config::{DEFAULT_BOOTSTRAP, connector_settings};
+    pub use crate::schedule::inspect_schedule;
+    pub use crate::setup::scheduled::{ScheduleError, apply_schedule, schedule_statements};
+    pub use crate::setup::split_at_slot;
+    pub use crate::status::{ScheduleStatus, schedule_status};
+
+    /// Delivery of topics into a PostgreSQL table.
+    pub mod subscription {
+        pub use crate::subscription::*;
+    }
 }

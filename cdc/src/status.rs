@@ -11,8 +11,10 @@ use tokio::sync::watch;
 use crate::postgres::Lsn;
 use crate::progress::Reached;
 
+mod schedule;
 mod tables;
 
+pub use schedule::{ScheduleStatus, schedule_status};
 pub(crate) use tables::TableCounters;
 pub use tables::{StaleState, Staleness, TableOperation, TableSnapshot, TableSnapshotState, TableStatus};
 
@@ -120,6 +122,7 @@ struct Shared {
     is_slot_lost: AtomicBool,
     suspended_since_ms: watch::Sender<Option<i64>>,
     tables: tables::Tables,
+    schedule: schedule::Schedule,
 }
 
 impl Status {
@@ -225,6 +228,7 @@ impl Status {
         self.set_slot_lost(false);
         self.set_pending(0);
         self.set_retained(0);
+        self.set_schedule(None);
     }
 
     /// The state of the current attempt, which [`snapshot`](Self::snapshot) hides while the connector is paused.

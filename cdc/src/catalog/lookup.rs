@@ -253,6 +253,9 @@ impl TableTracker {
 
     /// Decides for a relation that is not part of a selected table now.
     async fn former_owner(&mut self, client: &Client, relation: &RelationQuery) -> Result<Option<Owner>, ControlError> {
+        if self.selector.skips(client, relation.oid, &relation.name).await? {
+            return Ok(None);
+        }
         let lineage = Lineage::load(client, &self.source, relation).await?;
         let (name, remembered) = (&relation.name, self.owners.get(&relation.oid));
         let is_selected = self.selects(name);

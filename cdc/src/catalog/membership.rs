@@ -93,7 +93,9 @@ impl Tracker {
 
     /// Whether the relation is known to belong to the outbox without a query.
     pub(crate) fn knows(&self, candidate: &Candidate) -> bool {
-        self.selector.matches(&candidate.name) || self.descendants.contains(&candidate.oid)
+        // A new table that only a pattern matches may be one of pillion's own.
+        let is_checked = self.roots.contains(&candidate.oid) || self.selector.names(&candidate.name);
+        (is_checked && self.selector.matches(&candidate.name)) || self.descendants.contains(&candidate.oid)
     }
 
     /// Decides from the catalogs. The caller bounds the time that this takes.
@@ -104,8 +106,12 @@ impl Tracker {
         candidate: &Candidate,
     ) -> Result<Membership, ControlError> {
         until_visible(client, candidate.transaction_id).await?;
+        if self.selector.skips(client, candidate.oid, &candidate.name).await? {
+            return Ok(Membership::Other);
+        }
         let lineage = lineage(client, candidate.oid, &source.slot).await?;
-        if self.knows(candidate) || lineage.iter().any(|ancestor| self.selector.matches(&ancestor.name)) {
+        let mut names = lineage.iter().map(|ancestor| &ancestor.name).chain([&candidate.name]);
+        if self.knows(candidate) || names.any(|name| self.selector.matches(name)) {
             return Ok(Membership::Outbox);
         }
         let was_member = |oid: &u32| self.roots.contains(oid) || self.descendants.contains(oid);

@@ -197,6 +197,11 @@ impl OutboxTable {
         self.members.iter().filter(|member| !member.is_partitioned)
     }
 
+    /// The OIDs of the members and of the partitioned tables above them.
+    pub(crate) fn related(&self) -> std::collections::BTreeSet<u32> {
+        self.members.iter().flat_map(|member| &member.partition_path).map(|(oid, _)| *oid).collect()
+    }
+
     /// All columns, published or not.
     fn attributes(&self) -> impl Iterator<Item = Cow<'_, Attribute>> {
         let captured = self.details.iter().flat_map(|details| &details.columns).map(table_set::attribute);

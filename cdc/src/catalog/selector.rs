@@ -1,9 +1,12 @@
 //! The tables that the entries of `table.include.list` select.
 
+use std::collections::BTreeSet;
+
 use futures_util::StreamExt;
 use regex_lite::{Regex, RegexBuilder};
 use tokio_postgres::SimpleQueryMessage;
 
+use super::membership::REMEMBERED_MAX;
 use crate::postgres::quoting::{array, literal};
 use crate::postgres::{Client, ControlError, REPLICA_SET_TABLE, TableName};
 
@@ -11,6 +14,10 @@ use crate::postgres::{Client, ControlError, REPLICA_SET_TABLE, TableName};
 const TABLES: &str =
     "select c.oid, n.nspname::text, c.relname::text from pg_class c join pg_namespace n on n.oid = c.relnamespace
     where c.relkind in ('r', 'p') and c.relpersistence <> 't' and n.nspname not in ('pg_catalog', 'information_schema')";
+
+/// Pillion's own tables: scheduled events and subscriptions. Lower OIDs belong to PostgreSQL's objects.
+const OWN_TABLES: &str = "select array(select objoid from pg_description where objoid >= 16384
+    and classoid = 'pg_class'::regclass and objsubid = 0 and starts_with(description, 'pillion: ') limit 100000)";
 
 /// The schemas in which pg_repack and pg_squeeze keep copies of the rows of the table that they rebuild.
 const HELPER_SCHEMAS: [&str; 2] = ["repack", "squeeze"];
@@ -36,6 +43,8 @@ pub(crate) fn compile_pattern(text: &str) -> Result<Regex, regex_lite::Error> {
 #[derive(Debug, Clone)]
 pub(crate) struct Selector {
     entries: Vec<Entry>,
+    /// The OIDs of pillion's own tables, which no pattern selects. The stream can still have rows of a dropped one.
+    own: BTreeSet<u32>,
 }
 
 #[derive(Debug, Clone)]
@@ -55,12 +64,18 @@ impl Entry {
         self.name == *table || (!is_reserved && self.pattern.as_ref().is_some_and(matches_pattern))
     }
 
-    async fn resolve(&mut self, client: &Client) -> Result<(), ControlError> {
+    fn names(&self, table: &TableName) -> bool {
+        is_named(std::slice::from_ref(&self.name), table)
+    }
+
+    async fn resolve(&mut self, client: &Client, own: &mut BTreeSet<u32>) -> Result<(), ControlError> {
         let by_name = format!("{TABLES} and n.nspname = $1 and c.relname = $2");
         let mut found = tables(client.query(&by_name, &[&self.name.schema, &self.name.name]).await?)?;
         let was_exact = std::mem::replace(&mut self.is_exact, !found.is_empty());
         if found.is_empty() && !was_exact {
             found = search(client, |table| self.matches(table)).await?;
+            add_own_tables(client, own).await?;
+            found.retain(|(oid, table)| !own.contains(oid) || self.names(table));
         }
         if found.is_empty() && !self.selected.is_empty() {
             let oids = array(self.selected.iter().map(|(oid, _)| *oid));
@@ -88,7 +103,7 @@ impl Selector {
             is_exact: false,
             selected: Vec::new(),
         };
-        Selector { entries: entries.iter().map(entry).collect() }
+        Selector { entries: entries.iter().map(entry).collect(), own: BTreeSet::new() }
     }
 
     /// Whether an entry selects a table of this name.
@@ -96,11 +111,22 @@ impl Selector {
         self.entries.iter().any(|entry| entry.matches(table))
     }
 
+    /// Whether an entry spells out this name.
+    pub(super) fn names(&self, table: &TableName) -> bool {
+        self.entries.iter().any(|entry| entry.names(table))
+    }
+
+    /// Whether a relation is one of pillion's own tables, and no entry names it.
+    pub(super) async fn skips(&mut self, client: &Client, oid: u32, name: &TableName) -> Result<bool, ControlError> {
+        add_own_tables(client, &mut self.own).await?;
+        Ok(self.own.contains(&oid) && !self.names(name))
+    }
+
     /// Returns the OIDs of the selected tables in the order of the entries, and the entries that select nothing.
     pub(super) async fn resolve(&mut self, client: &Client) -> Result<(Vec<u32>, Vec<TableName>), ControlError> {
         let (mut oids, mut unmatched) = (Vec::new(), Vec::new());
         for entry in &mut self.entries {
-            entry.resolve(client).await?;
+            entry.resolve(client, &mut self.own).await?;
             if entry.selected.is_empty() {
                 unmatched.push(entry.name.clone());
             }
@@ -129,12 +155,23 @@ impl Selector {
         }
         if self.entries.iter().any(|entry| !entry.is_exact) {
             found = search(client, |table| self.matches(table)).await?;
+            add_own_tables(client, &mut self.own).await?;
+            found.retain(|(oid, table)| !self.own.contains(oid) || self.names(table));
         }
         found.retain(|(_, table)| !is_excluded(table));
         let unmatched = self.entries.iter().filter(|entry| !found.iter().any(|(_, table)| entry.matches(table)));
         let unmatched = unmatched.map(|entry| entry.name.clone()).collect();
         Ok((found, unmatched))
     }
+}
+
+async fn add_own_tables(client: &Client, own: &mut BTreeSet<u32>) -> Result<(), ControlError> {
+    let current: Vec<u32> = client.query_one(OWN_TABLES, &[]).await?.try_get(0)?;
+    if own.len() > REMEMBERED_MAX {
+        own.clear();
+    }
+    own.extend(current);
+    Ok(())
 }
 
 /// Streams the database's table names, of which there may be very many.

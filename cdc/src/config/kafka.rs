@@ -7,6 +7,7 @@ use pillion_settings::{Parser, Setting, Table, field, text};
 
 use super::ConfigError;
 use super::rows::{bytes, within};
+use super::schedule::ScheduleOptions;
 use crate::postgres::Leadership;
 use crate::progress::SourceName;
 use crate::router::is_topic_name;
@@ -29,6 +30,7 @@ pub struct KafkaOptions {
     pub connections_max_idle: Option<Duration>,
     /// Set while the connector runs in the leader of a replica set.
     pub(crate) leadership: Option<Leadership>,
+    pub(crate) schedule: ScheduleOptions,
 }
 
 type Row = Setting<KafkaOptions, ConfigError>;
@@ -75,6 +77,7 @@ impl Default for KafkaOptions {
             transaction_timeout: Duration::ZERO,
             connections_max_idle: None,
             leadership: None,
+            schedule: ScheduleOptions::default(),
         })
     }
 }

@@ -15,6 +15,7 @@ mod kafka;
 mod kind;
 mod memory;
 mod rows;
+mod schedule;
 mod source;
 mod tables;
 #[cfg(test)]
@@ -285,6 +286,7 @@ impl ConnectorConfig {
         errors.extend(self.security.validate().err().into_iter().flatten().map(ConfigError::from));
         errors.extend(self.source_options.problem(self.delivery));
         errors.extend(self.kind_problems());
+        errors.extend(schedule::problem(self));
         if let Err(error) = Router::new(self.router.clone()) {
             errors.push(error.into());
         }

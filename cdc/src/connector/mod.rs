@@ -31,6 +31,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::config::{ConnectorConfig, SourceMode};
 use crate::publish::{Cluster, KafkaCluster};
+use crate::schedule;
 use crate::source::polling::PollingSource;
 use crate::source::replication::PostgresSource;
 use crate::source::snapshot::SnapshotSource;
@@ -83,6 +84,20 @@ impl Connector {
     /// # Errors
     /// As [`run`](Self::run).
     pub async fn run_with<C: Cluster>(
+        config: ConnectorConfig,
+        cluster: C,
+        cancelled: CancellationToken,
+    ) -> Result<(), ConnectorError> {
+        let scheduler = schedule::run(&config);
+        tokio::select! {
+            biased;
+            outcome = Box::pin(Connector::publish(config, cluster, cancelled)) => outcome,
+            never = scheduler => match never {},
+        }
+    }
+
+    /// [`run_with`](Self::run_with), without releasing scheduled events.
+    async fn publish<C: Cluster>(
         config: ConnectorConfig,
         cluster: C,
         cancelled: CancellationToken,

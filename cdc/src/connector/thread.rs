@@ -16,6 +16,7 @@ use super::Connector;
 use super::error::ConnectorError;
 use crate::config::{ConnectorConfig, OnFailure};
 use crate::postgres::pace;
+use crate::publish::KafkaCluster;
 
 /// [`Connector::run_on_thread`].
 pub(super) async fn run(config: ConnectorConfig, cancelled: CancellationToken) -> Result<(), ConnectorError> {
@@ -46,7 +47,11 @@ fn start(
     let (ended, end) = oneshot::channel();
     let dispatch = tracing::dispatcher::get_default(Clone::clone);
     let is_unix_socket = config.postgres.is_unix_socket();
-    let work = Connector::run(config, cancelled).in_current_span();
+    let work = async move {
+        let cluster = KafkaCluster::new(&config);
+        Connector::publish(config, cluster, cancelled).await
+    };
+    let work = work.in_current_span();
     let event_loop =
         event_loop(is_unix_socket).map_err(|error| ConnectorError::Thread(format!("cannot be set up: {error}")))?;
     std::thread::Builder::new()

@@ -1,5 +1,6 @@
 //! Checks, before `outbox init` changes anything, that the server and the role allow every step.
 
+use super::scheduled::{self, ScheduleError};
 use super::{Plan, Setup, capture, statements};
 use crate::catalog::{Catalog, TableSet};
 use crate::config::{ConnectorConfig, SnapshotMode};
@@ -52,6 +53,14 @@ pub async fn inspect(config: &ConnectorConfig, setup: &Setup) -> Result<SetupIns
     inspector.found.objects.extend(catalog.tables.iter().map(|table| (format!("table {}", table.name()), true)));
     for table in catalog.unmatched.iter().filter(|entry| !entry.is_pattern()) {
         inspector.new_table(table).await?;
+    }
+    if let Some(table) = &config.kafka.schedule.table {
+        match scheduled::destination(client, config, table, &catalog).await {
+            Ok((_, true)) => inspector.found.objects.push((format!("table {table}"), true)),
+            Ok((_, false)) => inspector.new_table(table).await?,
+            Err(ScheduleError::NotReady(problem)) => inspector.found.problems.push(problem),
+            Err(ScheduleError::Postgres(error)) => return Err(error),
+        }
     }
     if !setup.is_polled {
         inspector.publication(&catalog, &config.publication).await?;

@@ -7,6 +7,7 @@
 mod capture;
 mod inspection;
 pub(crate) mod partitions;
+pub(crate) mod scheduled;
 mod slot;
 mod statements;
 
@@ -45,6 +46,14 @@ pub fn init_statements(source: &Source, setup: &Setup) -> Vec<String> {
         made.extend(statements::create_slot(source));
     }
     made
+}
+
+/// Splits setup statements into those that can share one transaction, and those that create the slot.
+pub fn split_at_slot(statements: Vec<String>) -> (Vec<String>, Vec<String>) {
+    let mut before = statements;
+    let start = before.iter().position(|statement| statement.starts_with(statements::SLOT_HEADING));
+    let slot = before.split_off(start.unwrap_or(before.len()));
+    (before, slot)
 }
 
 /// `existing` are the tables that `source` is known to select.
@@ -168,7 +177,8 @@ pub(crate) async fn auto_init(
     if row.try_get(0)? {
         Ok(())
     } else {
-        apply_to(control, &config.source(), &Setup::default(), catalog, with_slot).await
+        apply_to(control, &config.source(), &Setup::default(), catalog, with_slot).await?;
+        scheduled::auto_init(config).await
     }
 }
 

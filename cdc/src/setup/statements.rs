@@ -195,6 +195,9 @@ CREATE TABLE IF NOT EXISTS {table} (
     )
 }
 
+/// The start of the first statement of [`create_slot`].
+pub(super) const SLOT_HEADING: &str = "-- The replication slot";
+
 /// The slot's creation is recorded, so that a connector without progress can tell a new slot from one that somebody else
 /// has read from. The record is the publication's comment, if we own the publication and the comment is not somebody
 /// else's; otherwise it is a message in the slot's own stream, which needs no privilege.
@@ -255,7 +258,7 @@ END"
     );
     [
         format!(
-            "-- The replication slot, which retains WAL until the connector has published it. From PostgreSQL 17 it is a
+            "{SLOT_HEADING}, which retains WAL until the connector has published it. From PostgreSQL 17 it is a
 -- failover slot. Its start position is recorded so that the connector can detect an unused slot. This statement
 -- waits for running transactions.\n{}",
             do_block(&create)

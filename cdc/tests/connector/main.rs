@@ -30,6 +30,7 @@ mod recovery;
 mod replica_sets;
 mod republish;
 mod routing;
+mod scheduled;
 mod setup;
 mod snapshot;
 mod table_snapshots;

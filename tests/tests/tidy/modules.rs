@@ -63,10 +63,12 @@ const ORDERS: &[Order] = &[
     Order {
         folder: "cdc/src/",
         modules: &[
+            "subscription",
             "checks",
             "outbox",
             "admin",
             "connector",
+            "schedule",
             "source",
             "setup",
             "preflight",

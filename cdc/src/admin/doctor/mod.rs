@@ -18,10 +18,13 @@ use crate::config::{ConnectorConfig, Delivery, SourceMode};
 use crate::postgres::server::connect;
 use crate::postgres::{Client, Control, ControlError};
 use crate::preflight::{self, Check, CheckFailure, columns, failover, server};
+use crate::schedule;
 use crate::source::polling::{Options, identity, polling_columns};
 
 /// How long the cluster's checks wait for the database's, so that findings are normally reported in the same order.
 const DATABASE_HEAD_START: Duration = Duration::from_secs(1);
+/// A scheduled event that has been due for longer gets a warning.
+const OVERDUE_WARNING: Duration = Duration::from_secs(60);
 
 /// How a check ended, best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -243,7 +246,28 @@ impl Found {
             self.warn(Check::Columns, polled::warnings(client, table, &options).await?);
         }
         self.report(failures, &catalog, config);
+        self.scheduled(client, config).await;
         Ok(())
+    }
+
+    async fn scheduled(&mut self, client: &Client, config: &ConnectorConfig) {
+        let Some(table) = &config.kafka.schedule.table else { return };
+        let (status, warnings) = schedule::examine(client, config, table).await;
+        match status.error {
+            Some(error) if self.0.iter().any(|found| found.message == error) => {}
+            Some(error) => {
+                self.of(Check::Tables, Verdict::Failed, format!("scheduled events cannot be released: {error}"))
+            }
+            None => self.of(Check::Tables, Verdict::Passed, format!("scheduled events can be released from {table}")),
+        }
+        self.warn(Check::Tables, warnings);
+        if status.overdue > OVERDUE_WARNING {
+            let message = format!(
+                "an event in {table} has been due for {} s. Check that the connector is running, and that no open transaction has locked the row",
+                status.overdue.as_secs()
+            );
+            self.of(Check::Tables, Verdict::Warning, message);
+        }
     }
 
     fn report(&mut self, failures: Vec<CheckFailure>, catalog: &Catalog, config: &ConnectorConfig) {
@@ -291,6 +315,7 @@ impl Found {
             let state = if catalog.publication.is_some() { "published" } else { "can be published" };
             self.0.push(Finding::passed(Check::Tables, format!("{} {state}", names(&catalog))));
         }
+        self.scheduled(client, config).await;
         if let Some(prefix) = config.published_message_prefix() {
             match advice::emitters(client, &catalog, prefix).await? {
                 (true, message) => self.of(Check::Role, Verdict::Warning, message),

@@ -12,13 +12,23 @@ use tokio_util::sync::CancellationToken;
 use super::pause::{refresh_slot_status, revoke_used_permissions};
 use crate::config::ConnectorConfig;
 use crate::connector::error::ConnectorError;
+use crate::schedule;
 use crate::status::State;
 
 /// The interval at which a suspended connector updates its lag and WAL metrics.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Runs the connector whenever it is not suspended, until it is cancelled or fails.
-pub(super) async fn supervise(mut config: ConnectorConfig, cancelled: CancellationToken) -> Result<(), ConnectorError> {
+pub(super) async fn supervise(config: ConnectorConfig, cancelled: CancellationToken) -> Result<(), ConnectorError> {
+    // It outlives the connector's attempts, because events become overdue during a pause.
+    let scheduler = schedule::run(&config);
+    tokio::select! {
+        outcome = Box::pin(run_unless_suspended(config, cancelled)) => outcome,
+        never = scheduler => match never {},
+    }
+}
+
+async fn run_unless_suspended(mut config: ConnectorConfig, cancelled: CancellationToken) -> Result<(), ConnectorError> {
     let status = config.status.clone();
     loop {
         let stop = cancelled.child_token();

@@ -49,6 +49,9 @@ impl Poller {
             end += 1;
             self.say(ReplicationEvent::Snapshot(text), 0).await?;
             self.say(ReplicationEvent::KeepAlive { wal_end: Lsn::new(end), is_urgent: true }, 0).await?;
+            self.status.set_baseline(Lsn::new(end));
+        } else {
+            self.status.set_baseline(Lsn::ZERO);
         }
         self.end_look().await?;
         Ok((window.after, end, self.origin(&look).tables))

@@ -99,6 +99,8 @@ pub(crate) struct PollingSource {
     /// Kept across sessions, so that a renamed table is followed.
     pub(crate) reader: Arc<Mutex<TableReader>>,
     leadership: Option<Leadership>,
+    /// The connector, if it has scheduled events.
+    scheduling: Option<ConnectorConfig>,
 }
 
 impl Options {
@@ -125,12 +127,13 @@ impl PollingSource {
     /// The one that `config` describes.
     pub(crate) fn new(config: &ConnectorConfig) -> PollingSource {
         let source = PollingSource::with(config.postgres.clone(), &config.slot, Options::new(config), config.auto_init);
-        PollingSource { leadership: config.kafka.leadership.clone(), ..source }
+        let scheduling = config.kafka.schedule.table.is_some().then(|| config.clone());
+        PollingSource { leadership: config.kafka.leadership.clone(), scheduling, ..source }
     }
 
     fn with(url: PostgresUrl, name: &str, options: Options, auto_init: bool) -> PollingSource {
         let reader = Arc::new(Mutex::new(TableReader::new(&options.tables, &options.publication)));
-        PollingSource { url, name: name.to_owned(), options, auto_init, reader, leadership: None }
+        PollingSource { url, name: name.to_owned(), options, auto_init, reader, leadership: None, scheduling: None }
     }
 }
 
@@ -225,6 +228,9 @@ impl ReplicationSource for PollingSource {
             let tables = self.options.tables.clone();
             let source = Source { tables, publication: String::new(), slot: self.name.clone() };
             setup::create_tables(&control, &source).await.map_err(of_control)?;
+            if let Some(config) = &self.scheduling {
+                setup::scheduled::auto_init(config).await.map_err(of_control)?;
+            }
         }
         // A table that goes missing from now on has taken rows with it.
         self.auto_init = false;
@@ -236,6 +242,10 @@ impl ReplicationSource for PollingSource {
         let (sender, events) = mpsc::channel(EVENTS_MAX);
         let mut poller = Poller::new(control, self.options.clone(), sender.clone(), knows_flush);
         (poller.reader, poller.timeline, poller.instance) = (Arc::clone(&self.reader), server.timeline, Some(instance));
+        if let Some(config) = &self.scheduling {
+            config.status.set_baseline(Lsn::new(u64::MAX));
+            poller.status = config.status.clone();
+        }
         let waiting = Some((poller, lock, sender));
         Ok((server, PollingSession { waiting, database, task: None, events, last: Lsn::ZERO }))
     }

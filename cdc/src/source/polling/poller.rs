@@ -21,6 +21,7 @@ use crate::postgres::pgoutput::Relation;
 use crate::postgres::{Control, ControlError};
 use crate::source::stored::{TableError, TableReader};
 use crate::source::{ReplicationError, ReplicationEvent, of_control};
+use crate::status::Status;
 
 /// Bytes of rows on their way to the connector, which counts what it has taken itself.
 const BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -43,6 +44,7 @@ pub(crate) struct Poller {
     pub(super) knows_flush: bool,
     /// Whether the log has said that polling waits for an open transaction.
     has_said: bool,
+    pub(super) status: Status,
 }
 
 /// Rows of a window that an earlier session has published.
@@ -86,7 +88,19 @@ impl Poller {
         let room = Arc::new(Semaphore::new(BYTES_MAX));
         let reader = Arc::new(Mutex::new(TableReader::new(&options.tables, &options.publication)));
         let (described, timeline, instance) = (Vec::new(), 0, None);
-        Poller { control, options, room, events, described, reader, timeline, instance, knows_flush, has_said: false }
+        Poller {
+            control,
+            options,
+            room,
+            events,
+            described,
+            reader,
+            timeline,
+            instance,
+            knows_flush,
+            has_said: false,
+            status: Status::default(),
+        }
     }
 
     /// Never ends but for an error; `None` when nobody listens any more.

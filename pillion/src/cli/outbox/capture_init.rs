@@ -5,10 +5,11 @@ use std::io::Write;
 use anyhow::{Result, bail, ensure};
 use clap::Args;
 use pillion_cdc::ConnectorConfig;
+use pillion_cdc::internal::split_at_slot;
 use pillion_cdc::outbox::{self, Setup};
 use serde_json::json;
 
-use super::init::{require_none, summary};
+use super::init::{Part, require_none, select, summary};
 use crate::cli::connectors::{check_database, listed};
 use crate::cli::flags::{ConfigurationFlags, SourceFlags, with_table_help};
 use crate::cli::process::{self, Kind};
@@ -21,6 +22,7 @@ use crate::config::{CAPTURE, Parts};
 Examples:
   pillion cdc init --postgres URL --table public.customers             print the SQL
   pillion cdc init --postgres URL --table public.customers --apply     run it
+  pillion cdc init --config pillion.toml --only migration              SQL without the slot
   pillion cdc init --config pillion.toml --connector shop --role relay --apply
 
 The command always reads the database, because a table without a usable replica identity must not
@@ -34,6 +36,9 @@ pub(in crate::cli) struct Init {
     /// Also create this login role, with the privileges to replicate and to read the tables
     #[arg(long, value_name = "NAME")]
     role: Option<String>,
+    /// Print only one part of the SQL
+    #[arg(long, value_name = "PART", conflicts_with = "apply")]
+    only: Option<Part>,
     /// Run the statements in the database and print a summary
     #[arg(long)]
     apply: bool,
@@ -50,7 +55,8 @@ impl Init {
         process::run(Kind::Tool, async {
             let found = outbox::inspect(&config, &setup).await?;
             refuse(&found.refusals, &config)?;
-            let sql: String = found.statements.iter().map(|statement| format!("{statement}\n\n")).collect();
+            let statements = select(self.only, split_at_slot(found.statements.clone()));
+            let sql: String = statements.iter().map(|statement| format!("{statement}\n\n")).collect();
             let mut text = sql.clone();
             if self.apply {
                 require_none(&found.problems, &config)?;
@@ -65,7 +71,8 @@ impl Init {
             found.warnings.iter().try_for_each(|warning| writeln!(stderr, "warning: {}", escaped(warning)))?;
             if !self.apply {
                 found.problems.iter().try_for_each(|problem| writeln!(stderr, "warning: {}", escaped(problem)))?;
-                let next = if sql.is_empty() { "Nothing is missing." } else { "Add --apply to run this SQL." };
+                let next =
+                    if found.statements.is_empty() { "Nothing is missing." } else { "Add --apply to run this SQL." };
                 writeln!(stderr, "Nothing was changed. {next}")?;
             }
             Ok(())

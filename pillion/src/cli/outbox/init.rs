@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
 use pillion_cdc::checks::{self, Verdict};
+use pillion_cdc::internal::{apply_schedule, schedule_statements, split_at_slot};
 use pillion_cdc::outbox::{self, Setup, SetupInspection};
 use pillion_cdc::{ConnectorConfig, SourceMode, TableName};
 use serde_json::json;
@@ -28,6 +29,8 @@ Examples:
   pillion outbox init --role relay --postgres URL --apply   also create a role for the connector
   pillion outbox init --partitioned --postgres URL --apply  daily partitions, which `outbox prune` drops
   pillion outbox init --set source.mode=polling             without logical replication
+  pillion outbox init --scheduled --postgres URL --apply    also create a table of scheduled events
+  pillion outbox init --only migration                      SQL for a migration tool, without the slot
   pillion outbox init --inbox --postgres URL --apply        create a consumer's inbox table
 
 --apply first checks wal_level and the role's privileges, and changes nothing if a check fails.
@@ -46,6 +49,15 @@ pub(super) struct Init {
     /// Partition new tables by time, daily by default. Their primary key is (id, created_at)
     #[arg(long, value_name = "INTERVAL", num_args = 0..=1, default_missing_value = "day", require_equals = true)]
     partitioned: Option<Interval>,
+    /// Also create a table of events that are published later, for schedule.table [default: public.scheduled_events]
+    #[arg(
+        long,
+        value_name = "[SCHEMA.]TABLE",
+        num_args = 0..=1,
+        default_missing_value = "public.scheduled_events",
+        require_equals = true
+    )]
+    scheduled: Option<TableName>,
     /// Create a consumer's inbox instead: the table of the events that it has processed [default: public.inbox]
     #[arg(
         long,
@@ -53,9 +65,12 @@ pub(super) struct Init {
         num_args = 0..=1,
         default_missing_value = "public.inbox",
         require_equals = true,
-        conflicts_with_all = ["role", "partitioned", "tables", "slot", "publication"]
+        conflicts_with_all = ["role", "partitioned", "scheduled", "tables", "slot", "publication"]
     )]
     inbox: Option<TableName>,
+    /// Print only one part of the SQL
+    #[arg(long, value_name = "PART", conflicts_with = "apply")]
+    only: Option<Part>,
     /// Run the statements in the database and print a summary
     #[arg(long)]
     apply: bool,
@@ -74,6 +89,24 @@ enum Interval {
     Month,
 }
 
+/// A part of the setup SQL.
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub(super) enum Part {
+    /// Everything but the slot; it can run in one transaction
+    Migration,
+    /// The replication slot; run it afterwards, outside a transaction
+    Slot,
+}
+
+/// The statements that `--only` selects.
+pub(super) fn select(only: Option<Part>, (migration, slot): (Vec<String>, Vec<String>)) -> Vec<String> {
+    match only {
+        None => [migration, slot].concat(),
+        Some(Part::Migration) => migration,
+        Some(Part::Slot) => slot,
+    }
+}
+
 impl Init {
     pub(super) fn execute(self) -> Result<()> {
         let config = self.read()?;
@@ -89,18 +122,17 @@ impl Init {
             }),
             is_polled: config.source_options.mode == SourceMode::Polling,
         };
-        let sql = match &self.inbox {
-            Some(table) => outbox::inbox_statements(table).join("\n\n") + "\n",
-            None => outbox::init_sql(&config.source(), &setup),
-        };
+        let sql = select(self.only, self.statements(&config, &setup)?).join("\n\n") + "\n";
         let mut stdout = std::io::stdout();
         let mut text = sql.clone();
         if self.apply {
             process::run(Kind::Tool, async {
-                let summary = match &self.inbox {
+                let mut summary = match &self.inbox {
                     Some(table) => vec![apply_inbox(&config, table).await?],
                     None => apply(&config, &setup).await?,
                 };
+                let hint = |table| format!("Add --set schedule.table={table} to release scheduled events.");
+                summary.extend(self.scheduled.as_ref().map(hint));
                 text = summary.iter().map(|line| escaped(line) + "\n").collect();
                 Ok(())
             })?;
@@ -115,6 +147,20 @@ impl Init {
         Ok(())
     }
 
+    /// The statements before the slot's, and the slot's.
+    fn statements(&self, config: &ConnectorConfig, setup: &Setup) -> Result<(Vec<String>, Vec<String>)> {
+        if let Some(table) = &self.inbox {
+            return Ok((outbox::inbox_statements(table), Vec::new()));
+        }
+        let (mut migration, slot) = split_at_slot(outbox::init_statements(&config.source(), setup));
+        match schedule_statements(config, self.role.as_deref()) {
+            // The database may show which outbox is meant.
+            Err(_) if self.apply => {}
+            statements => migration.extend(statements?),
+        }
+        Ok((migration, slot))
+    }
+
     fn read(&self) -> Result<ConnectorConfig> {
         let configuration = self.configuration.read(Parts { broker: false, connector: true }, |layers| {
             // Printing asks no database, so it needs none to be named.
@@ -122,6 +168,9 @@ impl Init {
                 layers.add_default(POSTGRES_URL, crate::config::NO_DATABASE);
             }
             self.source.add_to(layers);
+            if let Some(table) = &self.scheduled {
+                layers.add_flag("--scheduled", "schedule.table", table.to_string());
+            }
         })?;
         configuration.connector.context("the configuration has several connectors; name one with --connector")
     }
@@ -146,7 +195,11 @@ async fn apply(config: &ConnectorConfig, setup: &Setup) -> Result<Vec<String>> {
     let (source, database) = (config.source(), &config.postgres);
     let before = outbox::inspect(config, setup).await?;
     require_none(&before.problems, config)?;
-    outbox::apply(database, &source, setup).await?;
+    // The outbox's last step only reports a role that cannot replicate yet, and says that everything else is set up.
+    let applied = outbox::apply(database, &source, setup).await;
+    let scheduled = apply_schedule(config, setup.role.as_deref()).await;
+    applied?;
+    scheduled?;
     let failures: Vec<String> = match setup.is_polled {
         true => {
             let found = checks::examine_database(config).await;

@@ -4,6 +4,7 @@ use std::io::Write;
 
 use anyhow::{Result, bail};
 use clap::Args;
+use pillion_cdc::internal::{ScheduleStatus, inspect_schedule};
 use pillion_cdc::outbox::{self, ClusterHealth, Health, PollingHealth, SlotHealth, TableHealth};
 use serde_json::{Value, json};
 
@@ -37,21 +38,25 @@ impl Status {
             let mut asked = Vec::with_capacity(chosen.len());
             for one in chosen {
                 let health = outbox::health(&one.config).await?;
-                asked.push((one, health));
+                let schedule = inspect_schedule(&one.config).await?;
+                asked.push((one, health, schedule));
             }
             let mut stdout = std::io::stdout().lock();
             if self.json {
-                let documents: Value = asked.iter().map(|(one, health)| document(one, health)).collect();
+                let documents: Value =
+                    asked.iter().map(|(one, health, schedule)| document(one, health, schedule.as_ref())).collect();
                 writeln!(stdout, "{documents}")?;
             } else {
-                for (number, (one, health)) in asked.iter().enumerate() {
+                for (number, (one, health, schedule)) in asked.iter().enumerate() {
                     let blank = if number > 0 { "\n" } else { "" };
                     write!(stdout, "{blank}")?;
-                    write_columns(&mut stdout, &lines(one, health))?;
+                    let mut lines = lines(one, health);
+                    lines.extend(schedule.iter().flat_map(schedule_lines));
+                    write_columns(&mut stdout, &lines)?;
                 }
             }
             drop(stdout);
-            for (one, health) in &asked {
+            for (one, health, _) in &asked {
                 match &health.slot {
                     None if health.polling.is_some() => {}
                     None => {
@@ -112,6 +117,28 @@ fn lines(one: &Chosen, health: &Health) -> Vec<Vec<String>> {
     lines
 }
 
+fn schedule_lines(schedule: &ScheduleStatus) -> Vec<Vec<String>> {
+    let counts = format!("{} waiting, {} failed", schedule.waiting, schedule.failed);
+    let mut lines = vec![row(["scheduled", &schedule.table.to_string(), &counts])];
+    if !schedule.overdue.is_zero() {
+        lines.push(row(["overdue", &duration::text(schedule.overdue), "since the oldest waiting event became due"]));
+    }
+    lines.extend(schedule.failures.iter().map(|(id, error)| row(["failed", id, error])));
+    lines.extend(schedule.error.iter().map(|error| row(["release", "blocked", error])));
+    lines
+}
+
+fn schedule_document(schedule: &ScheduleStatus) -> Value {
+    json!({
+        "table": schedule.table.to_string(),
+        "waiting": schedule.waiting,
+        "failed": schedule.failed,
+        "failures": schedule.failures.iter().map(|(id, error)| json!({ "id": id, "error": error })).collect::<Value>(),
+        "overdueSeconds": schedule.overdue.as_secs_f64(),
+        "error": schedule.error,
+    })
+}
+
 fn polling_lines(one: &Chosen, polling: &PollingHealth) -> [Vec<String>; 2] {
     let holder =
         polling.holder.as_ref().map_or("no connector is polling".to_owned(), |holder| format!("polled by {holder}"));
@@ -136,7 +163,7 @@ fn slot_lines(one: &Chosen, health: &Health, slot: &SlotHealth, lines: &mut Vec<
     lines.push(row(["retained WAL", &slot.retained_bytes.map_or("none".to_owned(), size), &limit]));
 }
 
-fn document(one: &Chosen, health: &Health) -> Value {
+fn document(one: &Chosen, health: &Health, schedule: Option<&ScheduleStatus>) -> Value {
     let slot = health.slot.as_ref().map(|slot| {
         json!({
             "name": one.config.slot,
@@ -178,6 +205,7 @@ fn document(one: &Chosen, health: &Health) -> Value {
             "timeline": progress.timeline,
             "lastEventId": progress.last_event_id.as_deref().map(String::from_utf8_lossy),
         })),
+        "schedule": schedule.map(schedule_document),
         "deadLetters": dead_letters,
         "clusterError": error,
     })

@@ -1,0 +1,47 @@
+//! The settings of scheduled events.
+
+use std::time::Duration;
+
+use pillion_settings::Kind::Text;
+use pillion_settings::{Parser, Setting, Table, field};
+
+use super::rows::within;
+use super::{ConfigError, ConnectorConfig};
+use crate::catalog::is_named;
+use crate::postgres::TableName;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ScheduleOptions {
+    pub(crate) table: Option<TableName>,
+    pub(crate) outbox: Option<TableName>,
+    pub(crate) poll_interval: Duration,
+}
+
+type Row = Setting<ScheduleOptions, ConfigError>;
+
+#[rustfmt::skip]
+pub(super) static SETTINGS: Table<ScheduleOptions, ConfigError> = Table::new(|| vec![
+    Row::new("schedule.table", table(), "", field!(table),
+        "the table of scheduled events, which the connector moves into the outbox when they are due"),
+    Row::new("schedule.outbox.table", table(), "", field!(outbox),
+        "the outbox that receives the scheduled events; default: the one that their table was created for, or the only one"),
+    Row::new("schedule.poll.interval.ms", within::<u64>(10, 60_000).duration(1), "250", field!(poll_interval),
+        "the maximum time until a newly scheduled event is noticed"),
+]);
+
+fn table() -> Parser<Option<TableName>> {
+    let parse = |text: &str| text.parse().ok().filter(|table: &TableName| !table.is_pattern());
+    Parser::new(Text, "a [schema.]table name, or none", parse).shown(ToString::to_string).or_none("none")
+}
+
+impl Default for ScheduleOptions {
+    fn default() -> ScheduleOptions {
+        SETTINGS.with_defaults(ScheduleOptions { table: None, outbox: None, poll_interval: Duration::ZERO })
+    }
+}
+
+pub(super) fn problem(config: &ConnectorConfig) -> Option<ConfigError> {
+    let table = config.kafka.schedule.table.as_ref().filter(|table| is_named(&config.tables, table))?;
+    let reason = "table.include.list names it too, so its events would be published at once; remove it there";
+    Some(ConfigError::Value { name: "schedule.table", value: table.to_string(), reason: reason.to_owned() })
+}

@@ -1,0 +1,79 @@
+//! Reads the state of a table of scheduled events, for the status and for doctor.
+
+use std::time::Duration;
+
+use super::plan::Plan;
+use super::{SETTINGS, reason, release};
+use crate::config::ConnectorConfig;
+use crate::postgres::quoting::{identifier, literal};
+use crate::postgres::{Client, Control, ControlError, TableName, ask};
+use crate::setup::scheduled::ScheduleError;
+use crate::status::ScheduleStatus;
+
+const WAITING_COUNTED_MAX: u32 = 1000;
+const FAILED_COUNTED_MAX: u32 = 10_000;
+
+/// The state of `schedule.table`, if it is set, for a command beside the connector. `released` is zero.
+///
+/// # Errors
+/// When the database cannot be reached.
+pub async fn inspect_schedule(config: &ConnectorConfig) -> Result<Option<ScheduleStatus>, ControlError> {
+    let Some(table) = &config.kafka.schedule.table else { return Ok(None) };
+    let control = Control::connect(&config.postgres).await?;
+    Ok(Some(examine(control.client(), config, table).await.0))
+}
+
+/// The table's state, and the warnings about it. Changes nothing.
+pub(crate) async fn examine(
+    client: &Client,
+    config: &ConnectorConfig,
+    table: &TableName,
+) -> (ScheduleStatus, Vec<String>) {
+    let (mut status, mut warnings) = (ScheduleStatus::new(table.clone()), Vec::new());
+    let counted = count(client, config, &mut status).await;
+    let checked = async {
+        let mut plan = Plan::load(client, config, table).await?;
+        warnings.append(&mut plan.warnings);
+        Ok::<_, ScheduleError>(release::explain(client, &plan).await.and(counted)?)
+    };
+    status.error = checked.await.err().map(|error| reason(&error));
+    warnings.extend(rejections(&status));
+    (status, warnings)
+}
+
+/// The warning about failed events, if there are any.
+pub(super) fn rejections(status: &ScheduleStatus) -> Option<String> {
+    let (id, error) = status.failures.first()?;
+    Some(format!(
+        "the outbox rejected {} of the scheduled events, such as {id}: {error}. Delete them, or fix the cause and run `UPDATE {} SET error = NULL WHERE error IS NOT NULL`",
+        status.failed,
+        status.table.quoted()
+    ))
+}
+
+/// Updates the numbers in `status`. It reads a bounded number of rows.
+pub(super) async fn count(
+    client: &Client,
+    config: &ConnectorConfig,
+    status: &mut ScheduleStatus,
+) -> Result<(), ControlError> {
+    let (table, id) = (status.table.quoted(), identifier(&config.router.event_id));
+    // If the outbox assigns the ids, the table has no such column, and the name refers to `seq` in the outer query.
+    let statements = format!(
+        "{SETTINGS}
+        SELECT CASE WHEN count(*) < {WAITING_COUNTED_MAX} THEN count(*) ELSE greatest(count(*),
+                 (SELECT greatest(reltuples::int8, pg_stat_get_live_tuples(oid)) FROM pg_class WHERE oid = {name}::regclass)) END,
+            (SELECT count(*) FROM (SELECT FROM {table} WHERE error IS NOT NULL LIMIT {FAILED_COUNTED_MAX}) failed),
+            (extract(epoch FROM now() - least(min(deliver_at), now())) * 1000)::int8
+        FROM (SELECT deliver_at FROM {table} WHERE error IS NULL ORDER BY deliver_at LIMIT {WAITING_COUNTED_MAX}) waiting;
+        SELECT (SELECT left({id}::text, 100) FROM {table} WHERE ctid = failed.place), left(error, 600)
+        FROM (SELECT ctid, seq, error FROM {table} WHERE error IS NOT NULL ORDER BY seq LIMIT 5) failed (place, {id}, error)",
+        name = literal(&table)
+    );
+    let rows = ask(client, &statements).await?;
+    let number = |index: usize| rows.first().and_then(|row| row.get(index)?.parse().ok()).unwrap_or(0);
+    (status.waiting, status.failed, status.overdue) = (number(0), number(1), Duration::from_millis(number(2)));
+    let failures = rows.iter().skip(1).map(|row| [0, 1].map(|index| row.get(index).unwrap_or_default().to_owned()));
+    status.failures = failures.map(Into::into).collect();
+    Ok(())
+}

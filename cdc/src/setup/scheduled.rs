@@ -1,0 +1,224 @@
+//! Creates the table of scheduled events from the columns of its outbox.
+
+use pillion_trace_context::causes;
+use thiserror::Error;
+
+use super::{run_each, statements};
+use crate::catalog::Catalog;
+use crate::config::ConnectorConfig;
+use crate::postgres::quoting::{do_block, identifier, literal};
+use crate::postgres::{Client, Control, ControlError, TableName};
+
+/// The table's comment.
+pub(crate) const MARKER: &str = "pillion: scheduled events, format 1";
+/// The comment of `deliver_at` is this text and the name of the outbox, so no connector releases into another one.
+pub(crate) const DESTINATION: &str = "pillion: released into ";
+/// The columns that are not part of the event.
+pub(crate) const OWN_COLUMNS: [&str; 4] = ["deliver_at", "scheduled_at", "seq", "error"];
+pub(crate) const DUE_INDEX: &str = "(deliver_at, seq) WHERE (error IS NULL)";
+pub(crate) const FAILED_INDEX: &str = "(seq) WHERE (error IS NOT NULL)";
+
+/// The reason why scheduled events cannot be set up or released.
+#[derive(Debug, Error)]
+pub enum ScheduleError {
+    /// The database cannot be reached, or rejects a statement.
+    #[error(transparent)]
+    Postgres(#[from] ControlError),
+    /// A problem with the tables or the settings, and its fix.
+    #[error("{0}")]
+    NotReady(String),
+}
+
+impl From<tokio_postgres::Error> for ScheduleError {
+    fn from(error: tokio_postgres::Error) -> ScheduleError {
+        ScheduleError::Postgres(error.into())
+    }
+}
+
+/// The statements that create `schedule.table` and grant `role` its use; none if it is not set.
+///
+/// # Errors
+/// When the settings do not identify one outbox.
+pub fn schedule_statements(config: &ConnectorConfig, role: Option<&str>) -> Result<Vec<String>, ScheduleError> {
+    let Some(table) = &config.kafka.schedule.table else { return Ok(Vec::new()) };
+    Ok(statements_for(config, table, &chosen_outbox(config, &config.tables)?, role))
+}
+
+/// Runs [`schedule_statements`] for an outbox that exists.
+///
+/// # Errors
+/// [`ScheduleError`]. The statements before the failed one stay in effect.
+pub async fn apply_schedule(config: &ConnectorConfig, role: Option<&str>) -> Result<(), ScheduleError> {
+    let Some(table) = &config.kafka.schedule.table else { return Ok(()) };
+    let control = Control::connect(&config.postgres).await?;
+    let catalog = Catalog::of(control.client(), &config.tables, &config.publication).await?;
+    let (outbox, _) = destination(control.client(), config, table, &catalog).await?;
+    Ok(run_each(&control, statements_for(config, table, &outbox, role)).await?)
+}
+
+/// `auto.init`. A lasting failure does not keep the connector from publishing its outbox.
+pub(crate) async fn auto_init(config: &ConnectorConfig) -> Result<(), ControlError> {
+    match apply_schedule(config, None).await {
+        Err(ScheduleError::Postgres(error)) if error.is_retryable() => return Err(error),
+        Err(error) => tracing::warn!(reason = causes::text(&error), "the table of scheduled events was not created"),
+        Ok(()) => {}
+    }
+    Ok(())
+}
+
+/// The outbox among the connector's that `table` releases into, and whether `table` exists.
+pub(crate) async fn destination(
+    client: &Client,
+    config: &ConnectorConfig,
+    table: &TableName,
+    catalog: &Catalog,
+) -> Result<(TableName, bool), ScheduleError> {
+    let query = "select obj_description(c.oid, 'pg_class'),
+            (select col_description(c.oid, attnum) from pg_attribute where attrelid = c.oid and attname = 'deliver_at')
+        from pg_class c join pg_namespace n on n.oid = c.relnamespace where n.nspname = $1 and c.relname = $2";
+    let outboxes: Vec<TableName> =
+        catalog.tables.iter().map(|outbox| outbox.name()).chain(&catalog.unmatched).cloned().collect();
+    let Some(row) = client.query_opt(query, &[&table.schema, &table.name]).await? else {
+        return Ok((chosen_outbox(config, &outboxes)?, false));
+    };
+    let quoted = table.quoted();
+    if row.try_get::<_, Option<&str>>(0)? != Some(MARKER) {
+        return Err(ScheduleError::NotReady(format!(
+            "table {table} is not marked as a table of scheduled events. Name another one in schedule.table or, if it has lost its comment, run `COMMENT ON TABLE {quoted} IS '{MARKER}'`"
+        )));
+    }
+    let recorded = row.try_get::<_, Option<&str>>(1)?.and_then(|comment| comment.strip_prefix(DESTINATION));
+    let is_allowed = |outbox: &&TableName| config.kafka.schedule.outbox.as_ref().is_none_or(|set| set == *outbox);
+    if let Some(outbox) = outboxes.iter().filter(is_allowed).find(|outbox| Some(&*outbox.to_string()) == recorded) {
+        return Ok((outbox.clone(), true));
+    }
+    let own = chosen_outbox(config, &outboxes)?;
+    Err(ScheduleError::NotReady(format!(
+        "table {table} holds events for {}, but this connector would release them into {own}. Give the connector its own schedule.table or, to redirect the events, run `{}`",
+        recorded.unwrap_or("an unknown outbox"),
+        record_destination(table, &own)
+    )))
+}
+
+/// An SQL condition on the outbox's `pg_attribute` row `a`: whether the outbox assigns the column at the release. Prune,
+/// audit and polling must see a new row.
+pub(crate) fn is_assigned(config: &ConnectorConfig) -> String {
+    let source = &config.source_options;
+    let named = [&config.router.event_timestamp, &source.polling_column, &source.polling_transaction_column];
+    let named: String = named.into_iter().flatten().map(|column| format!(", {}", literal(column))).collect();
+    format!(
+        "a.attidentity <> '' OR a.attgenerated <> '' OR (a.atthasdef AND a.attname IN ('created_at'{named}))
+        OR EXISTS (SELECT FROM pg_attrdef WHERE adrelid = a.attrelid AND adnum = a.attnum
+                   AND starts_with(pg_get_expr(adbin, adrelid), 'nextval('))"
+    )
+}
+
+/// A query for the sequences that the defaults of `outbox` use. An insert needs a privilege on each.
+pub(crate) fn sequences(outbox: &TableName) -> String {
+    format!(
+        "SELECT seqrelid::regclass FROM pg_attrdef a JOIN pg_depend ON classid = a.tableoid AND objid = a.oid
+      JOIN pg_sequence ON seqrelid = refobjid WHERE adrelid = {}::regclass",
+        literal(&outbox.quoted())
+    )
+}
+
+fn chosen_outbox(config: &ConnectorConfig, outboxes: &[TableName]) -> Result<TableName, ScheduleError> {
+    let problem = match (&config.kafka.schedule.outbox, outboxes) {
+        (Some(set), _) if outboxes.iter().any(|outbox| outbox == set || outbox.is_pattern()) => return Ok(set.clone()),
+        (Some(set), _) => format!("schedule.outbox.table is {set}, which table.include.list does not select. Correct one of them"),
+        (None, [only]) if !only.is_pattern() => return Ok(only.clone()),
+        (None, _) => "table.include.list does not name exactly one outbox. Set schedule.outbox.table to the one that receives the scheduled events".to_owned(),
+    };
+    Err(ScheduleError::NotReady(problem))
+}
+
+fn record_destination(table: &TableName, outbox: &TableName) -> String {
+    format!("COMMENT ON COLUMN {}.deliver_at IS {}", table.quoted(), literal(&format!("{DESTINATION}{outbox}")))
+}
+
+fn statements_for(config: &ConnectorConfig, table: &TableName, outbox: &TableName, role: Option<&str>) -> Vec<String> {
+    let mut sql = Vec::from_iter((table.schema != "public").then(|| statements::create_schema(&table.schema)));
+    sql.push(create_table(config, table, outbox));
+    if let Some(role) = role {
+        sql.extend([statements::grant_schema(&table.schema, role), grant(table, outbox, role)]);
+    }
+    sql
+}
+
+fn create_table(config: &ConnectorConfig, table: &TableName, outbox: &TableName) -> String {
+    let (name, quoted) = (literal(&table.quoted()), table.quoted());
+    let has = |column| {
+        format!(
+            "EXISTS (SELECT FROM pg_attribute WHERE attrelid = to_regclass({name}) AND attname = {})",
+            literal(column)
+        )
+    };
+    let (id, key) = (&config.router.event_id, &config.router.event_key);
+    let body = format!(
+        "DECLARE
+  assigned name;
+BEGIN
+  IF to_regclass({name}) IS NULL THEN
+    CREATE TABLE {quoted} (LIKE {outbox} INCLUDING DEFAULTS)
+      WITH (autovacuum_vacuum_scale_factor = 0.05, vacuum_index_cleanup = on);
+    -- The outbox assigns times and serial numbers when the event is released.
+    FOR assigned IN SELECT attname FROM pg_attribute a
+      WHERE attrelid = {outbox_name}::regclass AND NOT attisdropped AND (attname IN ({own})
+        OR (atthasdef AND atttypid = ANY ('{{timestamptz,timestamp,date,xid8}}'::regtype[]))
+        OR {is_assigned})
+    LOOP
+      EXECUTE format('ALTER TABLE %s DROP COLUMN %I', {name}, assigned);
+    END LOOP;
+    ALTER TABLE {quoted}
+      ADD deliver_at   timestamptz NOT NULL CHECK (isfinite(deliver_at)),
+      ADD scheduled_at timestamptz NOT NULL DEFAULT now(),
+      ADD seq          bigint      GENERATED ALWAYS AS IDENTITY,  -- orders events with the same deliver_at
+      ADD error        text;                                      -- the outbox's rejection; clear it to retry
+    IF {has_id} THEN
+      ALTER TABLE {quoted} ADD PRIMARY KEY ({id});
+    ELSE
+      ALTER TABLE {quoted} ADD PRIMARY KEY (seq);
+    END IF;
+    IF {has_key} THEN
+      CREATE INDEX ON {quoted} ({key});
+    END IF;
+    CREATE INDEX ON {quoted} {DUE_INDEX};
+    CREATE INDEX ON {quoted} {FAILED_INDEX};
+    -- Pillion reads these two comments.
+    COMMENT ON TABLE {quoted} IS '{MARKER}';
+    {destination};
+  END IF;
+END",
+        destination = record_destination(table, outbox),
+        outbox_name = literal(&outbox.quoted()),
+        outbox = outbox.quoted(),
+        own = OWN_COLUMNS.map(literal).join(", "),
+        is_assigned = is_assigned(config),
+        has_id = has(id),
+        has_key = has(key),
+        id = identifier(id),
+        key = identifier(key),
+    );
+    format!("-- Scheduled events. The connector moves each row into the outbox at its deliver_at.\n{}", do_block(&body))
+}
+
+fn grant(table: &TableName, outbox: &TableName, role: &str) -> String {
+    let body = format!(
+        "DECLARE
+  used regclass;
+BEGIN
+  GRANT SELECT, UPDATE, DELETE ON {} TO {grantee};
+  GRANT INSERT ON {} TO {grantee};
+  FOR used IN {}
+  LOOP
+    EXECUTE format('GRANT USAGE ON SEQUENCE %s TO %I', used, {});
+  END LOOP;
+END",
+        table.quoted(),
+        outbox.quoted(),
+        sequences(outbox),
+        literal(role),
+        grantee = identifier(role)
+    );
+    format!("-- The privileges to move scheduled events into the outbox.\n{}", do_block(&body))
+}

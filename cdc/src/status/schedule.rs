@@ -1,0 +1,79 @@
+//! The state of a connector's scheduled events.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use super::{State, Status};
+use crate::postgres::{Lsn, TableName};
+
+/// A table of scheduled events. While it cannot be read, the numbers are the last known ones.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ScheduleStatus {
+    /// `schedule.table`.
+    pub table: TableName,
+    /// The number of events that this process has moved into the outbox.
+    pub released: u64,
+    /// The number of events that have not failed, due or not. From 1,000, it is PostgreSQL's estimate.
+    pub waiting: u64,
+    /// The number of events that the outbox has rejected, counted up to 10,000.
+    pub failed: u64,
+    /// The id and the error of the first five of them.
+    pub failures: Vec<(String, String)>,
+    /// The time since the oldest waiting event became due; zero if none is due.
+    pub overdue: Duration,
+    /// The reason why nothing is being released, with its fix.
+    pub error: Option<String>,
+}
+
+impl ScheduleStatus {
+    pub(crate) fn new(table: TableName) -> ScheduleStatus {
+        let (released, waiting, failed, failures, overdue, error) = Default::default();
+        ScheduleStatus { table, released, waiting, failed, failures, overdue, error }
+    }
+}
+
+/// The connector's scheduled events, as of about a second ago. `None` without `schedule.table`, and on a replica set's
+/// follower.
+pub fn schedule_status(status: &Status) -> Option<ScheduleStatus> {
+    let schedule = &status.shared.schedule;
+    Some(ScheduleStatus { released: schedule.released.load(Ordering::Relaxed), ..schedule.latest.lock().clone()? })
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Schedule {
+    latest: Mutex<Option<ScheduleStatus>>,
+    released: AtomicU64,
+    baseline: AtomicU64,
+}
+
+impl Status {
+    pub(crate) fn set_schedule(&self, latest: Option<ScheduleStatus>) {
+        *self.shared.schedule.latest.lock() = latest;
+    }
+
+    pub(crate) fn add_released(&self, events: u64) {
+        self.shared.schedule.released.fetch_add(events, Ordering::Relaxed);
+    }
+
+    /// Sets the position that must be confirmed before new rows are sure to be published. Until a poller has stored
+    /// where it starts, it may count the rows in the outbox as published.
+    pub(crate) fn set_baseline(&self, position: Lsn) {
+        self.shared.schedule.baseline.store(position.as_u64(), Ordering::Release);
+    }
+
+    /// The reason why a row that is written now might not be published.
+    pub(crate) fn not_publishing(&self) -> Option<&'static str> {
+        let now = self.snapshot();
+        let has_baseline = now.confirmed_lsn.as_u64() >= self.shared.schedule.baseline.load(Ordering::Acquire);
+        match now.state {
+            State::Streaming if has_baseline => None,
+            State::Streaming | State::Starting => Some("the connector is starting"),
+            State::WaitingForPostgres => Some("the connector is waiting for PostgreSQL"),
+            State::WaitingForBroker => Some("the connector is waiting for the broker"),
+            State::Standby => Some("the connector is on standby"),
+            State::Stopped => Some("the connector is paused"),
+        }
+    }
+}
