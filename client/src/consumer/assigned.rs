@@ -6,6 +6,7 @@ use std::time::Instant;
 use pillion_wire::ErrorCode;
 use pillion_wire::records::RecordsError;
 
+use super::continuity::Source;
 use super::fetched::{Fetched, Position};
 use super::request::Answer;
 use super::{ConsumedRecord, ConsumerLimits};
@@ -41,6 +42,10 @@ pub(super) struct Assigned {
     pub(super) failures: u32,
     /// The base offset of a batch that the last response had beyond its high watermark.
     beyond_high_watermark: Option<i64>,
+    /// The source of the first fetch.
+    pub(super) source: Option<Source>,
+    /// Whether the log has an entry at the offset of the last seek; `None` until a batch has been fetched.
+    pub(super) is_start_occupied: Option<bool>,
 }
 
 /// The records of one poll.
@@ -84,6 +89,8 @@ impl Assigned {
             not_before: None,
             failures: 0,
             beyond_high_watermark: None,
+            source: None,
+            is_start_occupied: None,
         }
     }
 
@@ -93,6 +100,7 @@ impl Assigned {
         self.place = place(start);
         self.fetched = None;
         self.not_before = None;
+        self.is_start_occupied = None;
     }
 
     /// The offset of the next record handed out, once known.
@@ -140,6 +148,7 @@ impl Assigned {
                     return Reaction::Fail(ClientError::Records { topic, partition, offset, source });
                 }
                 self.failures = 0;
+                self.is_start_occupied = self.is_start_occupied.or_else(|| answer.fetched.starts_with(offset));
                 self.high_watermark = answer.high_watermark;
                 self.fetched = Some(answer.fetched).filter(|fetched| !fetched.is_exhausted());
                 Reaction::Taken

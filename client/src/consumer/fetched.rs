@@ -79,6 +79,12 @@ impl Fetched {
         None
     }
 
+    /// Whether the first batch certainly has an entry at `offset`; `None` without a batch.
+    pub(crate) fn starts_with(&self, offset: i64) -> Option<bool> {
+        let header = BatchHeader::parse(&self.batches).ok()?;
+        Some(header.base_offset <= offset && header.record_count > header.last_offset_delta)
+    }
+
     /// Makes the next call of [`Fetched::next`] return `failure`.
     pub(crate) fn fail_next(&mut self, failure: RecordsError) {
         (self.records, self.failure) = (None, Some(failure));

@@ -11,6 +11,7 @@ use pillion_wire::messages::FetchRequest;
 use tokio::sync::oneshot;
 
 use super::assigned::Reaction;
+use super::continuity::Source;
 use super::request::{self, Wanted};
 use super::{Consumer, Side};
 use crate::connection::{Connection, ConnectionError};
@@ -61,10 +62,17 @@ impl Consumer {
         }
     }
 
-    fn send_fetch(&mut self, node: i32, wanted: Vec<Wanted>) {
+    fn send_fetch(&mut self, node: i32, mut wanted: Vec<Wanted>) {
         let Some(connection) = self.pool.established(node) else { return self.connect(node) };
+        // A broker fills the response in the order of the request, so a fixed order would starve the last partitions.
+        let first = self.fetch_count % wanted.len();
+        wanted.rotate_left(first);
+        self.fetch_count = self.fetch_count.wrapping_add(1);
         for wanted in &wanted {
             self.client.metadata.track(&wanted.topic, false);
+            let source = Source::new(wanted.topic_id, &connection);
+            self.has_changed_source |=
+                *self.assigned[wanted.index].source.get_or_insert_with(|| source.clone()) != source;
         }
         let version = match connection.version::<FetchRequest>(request::newest_version(&wanted)) {
             Ok(version) => version,

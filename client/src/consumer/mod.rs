@@ -13,6 +13,7 @@
 
 mod assigned;
 mod config;
+pub(crate) mod continuity;
 mod fetched;
 mod fetching;
 mod request;
@@ -57,6 +58,10 @@ pub struct Consumer {
     failed: VecDeque<ClientError>,
     /// The last generation given to a partition.
     generation: u64,
+    /// The number of fetches sent so far.
+    fetch_count: usize,
+    /// See [`continuity::has_changed_source`].
+    has_changed_source: bool,
 }
 
 /// What a side task has come to.
@@ -83,6 +88,8 @@ impl Consumer {
             looking_up: false,
             failed: VecDeque::new(),
             generation: 0,
+            fetch_count: 0,
+            has_changed_source: false,
         }
     }
 

@@ -3,4 +3,5 @@
 pub mod lag;
 pub mod reset;
 
+pub use crate::consumer::continuity::{has_changed_source, is_start_occupied, positions};
 pub use crate::security::security_settings;

@@ -1,0 +1,44 @@
+//! Facts with which a caller checks that a log is still the one that it has read before.
+//!
+//! Leader epochs are not enough: a broker that is restored from a copy reuses them.
+
+use std::sync::{Arc, Weak};
+
+use uuid::Uuid;
+
+use super::Consumer;
+use crate::connection::Connection;
+
+/// Whether a partition has been fetched over a second connection, or under a second topic id. Records that were polled
+/// since then may be of another log.
+#[must_use]
+pub fn has_changed_source(consumer: &Consumer) -> bool {
+    consumer.has_changed_source
+}
+
+/// Whether a record, an aborted record or a marker was fetched at the offset at which the partition was started.
+#[must_use]
+pub fn is_start_occupied(consumer: &Consumer, topic: &str, partition: i32) -> bool {
+    consumer.find(topic, partition).is_some_and(|assigned| assigned.is_start_occupied == Some(true))
+}
+
+/// Each partition's [`Consumer::position`], in the order of the assignment.
+pub fn positions(consumer: &Consumer) -> impl Iterator<Item = Option<i64>> {
+    consumer.assigned.iter().map(super::Assigned::position)
+}
+
+/// The topic id and the connection of a fetch.
+#[derive(Debug, Clone)]
+pub(super) struct Source(Uuid, Weak<Connection>);
+
+impl Source {
+    pub(super) fn new(topic_id: Uuid, connection: &Arc<Connection>) -> Self {
+        Self(topic_id, Arc::downgrade(connection))
+    }
+}
+
+impl PartialEq for Source {
+    fn eq(&self, other: &Self) -> bool {
+        self.0 == other.0 && self.1.ptr_eq(&other.1)
+    }
+}
