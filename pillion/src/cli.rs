@@ -9,6 +9,7 @@ mod bench;
 mod broker;
 mod cdc;
 mod cluster;
+mod cluster_access;
 mod config;
 mod connectors;
 mod consume;
@@ -35,6 +36,7 @@ mod security;
 mod security_init;
 mod spellings;
 mod status;
+mod subscription;
 mod text;
 mod topic;
 mod usage_error;
@@ -86,6 +88,8 @@ enum Command {
     Dev(dev::Arguments),
     Demo(demo::Arguments),
     Outbox(outbox::Arguments),
+    #[command(alias = "subscriptions")]
+    Subscription(subscription::Arguments),
     #[command(aliases = ["dead-letters", "dlq"])]
     DeadLetter(dead_letter::Arguments),
     Doctor(doctor::Arguments),
@@ -159,6 +163,7 @@ impl CommandLine {
             Command::Dev(arguments) => arguments.execute(),
             Command::Demo(arguments) => arguments.execute(),
             Command::Outbox(arguments) => arguments.execute(),
+            Command::Subscription(arguments) => arguments.execute(),
             Command::DeadLetter(arguments) => arguments.execute(),
             Command::Doctor(arguments) => arguments.execute(),
             Command::Health(arguments) => arguments.execute(),

@@ -24,6 +24,7 @@ mod problem;
 mod properties;
 pub(crate) mod redaction;
 mod security;
+mod subscriptions;
 mod typed;
 mod values;
 
@@ -34,11 +35,12 @@ pub(crate) use file::{read_text, read_toml};
 pub(crate) use fixed::FixedSettings;
 pub(crate) use keys::{
     AUTO_INIT, BOOTSTRAP_SERVERS, CAPTURE, CLUSTER_POSTGRES, Key, LISTENERS, LOG_DIRS, POSTGRES_URL, PUBLICATION_NAME,
-    Part, SLOT_NAME, TABLE_INCLUDE_LIST, all as keys, environment_name,
+    Part, SCHEDULE_OUTBOX_TABLE, SCHEDULE_TABLE, SLOT_NAME, TABLE_INCLUDE_LIST, all as keys, environment_name,
 };
 pub(crate) use layers::{Layers, Origin};
 pub(crate) use properties::read_properties;
 pub(crate) use security::has_authorizer;
+pub(crate) use subscriptions::{Subscription, for_command as subscriptions};
 pub(crate) use typed::{Configuration, Parts, replica_set_access};
 pub(crate) use values::{CREDENTIALS_IN_ADDRESS, normalized};
 

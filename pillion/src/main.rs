@@ -22,6 +22,7 @@ mod reloading;
 mod sidecar;
 mod signals;
 mod source_checks;
+mod subscriptions;
 mod trace_view;
 
 use std::io;

@@ -26,3 +26,12 @@ pub(crate) fn cluster(broker: &RunningBroker) -> Cluster {
     };
     Cluster { bootstrap_servers: vec![address.to_string()], security }
 }
+
+/// Points a connector or a subscription at this broker. One with its own credentials is an ordinary user of the first listener.
+pub(crate) fn direct_to(broker: &RunningBroker, servers: &mut Vec<String>, security: &mut SecurityConfig) {
+    if security.protocol() == SecurityConfig::default().protocol() {
+        Cluster { bootstrap_servers: *servers, security: *security } = cluster(broker);
+    } else {
+        *servers = vec![address(broker).to_string()];
+    }
+}

@@ -17,7 +17,6 @@ use std::sync::Arc;
 use anyhow::{Context, Result, anyhow, bail};
 use pillion_broker::{Broker, BrokerConfig, ReplicaSet, RunningBroker, SecurityProtocol};
 use pillion_cdc::{Connector, ConnectorConfig, ConnectorError, StartError};
-use pillion_client::SecurityConfig;
 use pillion_console::{Cluster, Console, Watched, WatchedConnector};
 use pillion_trace_context::telemetry::{self, LogFormat, TelemetrySettings};
 use tokio::task::{Id, JoinError, JoinSet};
@@ -29,10 +28,11 @@ use crate::arbiter::PostgresArbiter;
 use crate::config::redaction::escaped;
 use crate::config::{self, Configuration, NamedConnector};
 use crate::reloading::{Reloading, Reread};
+use crate::subscriptions::Subscriptions;
 use crate::{initial_topics, own_broker, source_checks};
 
 /// Spans of this target are there for the log's lines only and are not exported: they last as long as the process.
-const LOG_CONTEXT: &str = "log_context";
+pub(crate) const LOG_CONTEXT: &str = "log_context";
 
 const CRASHED: &str = "the connector crashed";
 
@@ -40,6 +40,7 @@ const CRASHED: &str = "the connector crashed";
 pub(crate) struct Sidecar {
     broker: Option<RunningBroker>,
     connectors: Connectors,
+    subscriptions: Subscriptions,
     console: Option<Console>,
     data_directory: Option<DataDirectory>,
     topic_creation: Option<AbortOnDropHandle<()>>,
@@ -80,6 +81,9 @@ fn share_memory_budget(configuration: &mut Configuration) {
     let budget =
         configuration.broker.as_ref().map_or_else(pillion_broker::MemoryBudget::detect, BrokerConfig::memory_budget);
     let Some(bytes) = budget.bytes().and_then(|bytes| usize::try_from(bytes).ok()) else { return };
+    if !configuration.subscriptions.is_empty() {
+        crate::allocator::fit_to(budget);
+    }
     let named = configuration.named_connectors.iter_mut().map(|named| &mut named.config);
     let connectors: Vec<_> =
         configuration.connector.iter_mut().chain(named).filter(|it| it.capture.is_enabled()).collect();
@@ -133,7 +137,8 @@ impl Sidecar {
         let connectors = Connectors { watched: watched.clone(), replica_set, _source_checks, ..Connectors::default() };
         let topic_creation =
             broker.as_ref().and_then(|broker| initial_topics::create_as_leader(broker, configuration.initial_topics));
-        let mut sidecar = Self { broker, connectors, console, data_directory, topic_creation };
+        let subscriptions = Subscriptions::default();
+        let mut sidecar = Self { broker, connectors, subscriptions, console, data_directory, topic_creation };
         let own = sidecar.broker.as_ref();
         if let Some(broker) = own {
             broker.internal_access().into_iter().for_each(|access| watched.log_in_through(access));
@@ -145,6 +150,9 @@ impl Sidecar {
         }
         for NamedConnector { name, config, is_bootstrap_given } in configuration.named_connectors {
             sidecar.connectors.start(Some(name), config, own.filter(|_| !is_bootstrap_given));
+        }
+        for subscription in configuration.subscriptions {
+            sidecar.subscriptions.start(subscription, own, &watched);
         }
         watched.started();
         // The caller prints to standard output next, which may be the same terminal or file.
@@ -188,7 +196,7 @@ impl Sidecar {
         Ok(())
     }
 
-    /// Waits until a connector fails or the replica set's member halts; forever without either.
+    /// Waits until a connector or a subscription fails, or the replica set's member halts; forever without either.
     ///
     /// # Errors
     /// Always, with the reason.
@@ -198,6 +206,7 @@ impl Sidecar {
             biased;
             Some(reason) = async { Some(replica_set?.halted().await) } => return Err(reason.into()),
             Some(ended) = self.connectors.next() => ended,
+            Some(error) = self.subscriptions.failure() => return Err(error),
             else => return std::future::pending().await,
         };
         let directory = self.data_directory.as_ref().filter(|_| label.uses_own_broker);
@@ -238,6 +247,7 @@ impl Sidecar {
         let rows = [("Kafka", kafka), ("Data directory", data_directory), ("Web console", console)].into_iter();
         let rows = rows.chain([("Replica set", replica_set)]);
         let rows = rows.chain(connectors.into_iter().map(|connector| ("Connector", Some(connector))));
+        let rows = rows.chain(self.subscriptions.routes.iter().map(|route| ("Subscription", Some(route.clone()))));
         let lines: String =
             rows.filter_map(|(name, value)| Some(format!("  {name:16}{}\n", escaped(&value?)))).collect();
         telemetry::write_stderr(&format!("\npillion {version} started. Press Ctrl-C to stop it.\n{lines}"));
@@ -252,6 +262,7 @@ impl Sidecar {
         drop(self.topic_creation.take());
         self.connectors.watched.stopping();
         self.connectors.stop.cancel();
+        self.subscriptions.stop().await;
         while let Some((label, ended)) = self.connectors.next().await {
             let ended = ended.context(CRASHED).and_then(|ended| ended.context("the connector did not stop cleanly"));
             outcome = outcome.and(ended.map_err(|error| label.attribute(error)));
@@ -276,7 +287,8 @@ fn has_login(configuration: &Configuration) -> Result<bool> {
     let Some(broker) = &configuration.broker else {
         let first =
             configuration.connector.as_ref().or(configuration.named_connectors.first().map(|named| &named.config));
-        if wanted == Some(true) && first.is_none_or(|first| first.security.mechanism().is_none()) {
+        let first = first.map(|it| &it.security).or(configuration.subscriptions.first().map(|it| &it.config.security));
+        if wanted == Some(true) && first.is_none_or(|first| first.mechanism().is_none()) {
             bail!(
                 "ui.login=true needs a cluster that checks passwords; connect to it with PLAIN or SCRAM, or remove ui.login"
             );
@@ -333,14 +345,8 @@ impl ConnectorLabel {
 impl Connectors {
     /// Starts one; `broker` takes the place of its brokers.
     fn start(&mut self, name: Option<String>, mut config: ConnectorConfig, broker: Option<&RunningBroker>) {
-        match broker {
-            Some(broker) if config.security.protocol() == SecurityConfig::default().protocol() => {
-                Cluster { bootstrap_servers: config.bootstrap_servers, security: config.security } =
-                    own_broker::cluster(broker);
-            }
-            // A connector with its own credentials is an ordinary user of the first listener.
-            Some(broker) => config.bootstrap_servers = vec![own_broker::address(broker).to_string()],
-            None => {}
+        if let Some(broker) = broker {
+            own_broker::direct_to(broker, &mut config.bootstrap_servers, &mut config.security);
         }
         let span = match &name {
             Some(name) => tracing::error_span!(target: LOG_CONTEXT, "connector", name),

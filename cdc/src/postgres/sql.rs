@@ -35,6 +35,15 @@ impl Client {
         self.0.query_typed_one(query, &typed(parameters)).await
     }
 
+    /// [`query_one`](Self::query_one) with parameters of other types than `text`.
+    pub(crate) async fn query_typed_one(
+        &self,
+        query: &str,
+        parameters: &[(&(dyn ToSql + Sync), Type)],
+    ) -> Result<Row, Error> {
+        self.0.query_typed_one(query, parameters).await
+    }
+
     pub(crate) async fn query_opt(&self, query: &str, parameters: Parameters<'_>) -> Result<Option<Row>, Error> {
         self.0.query_typed_opt(query, &typed(parameters)).await
     }

@@ -7,6 +7,7 @@ use std::io::Write;
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
+use pillion_cdc::internal::subscription::subscription_settings;
 use pillion_settings::Change;
 use serde_json::{Value, json};
 
@@ -171,26 +172,29 @@ impl Keys {
             write!(stdout, "{}", markdown::document())?;
             return Ok(());
         }
+        let plain = config::keys().iter().map(|key| (key.name.to_owned(), part(key.part), key.description));
+        let all = plain
+            .chain(subscription_settings().map(|key| (format!("subscription.NAME.{}", key.name), "subscription", key)));
         if self.json {
-            let list = config::keys().iter().map(|key| {
+            let list = all.map(|(name, part, key)| {
                 json!({
-                    "key": key.name,
-                    "for": part(key.part),
+                    "key": name,
+                    "for": part,
                     "type": key.kind.name(),
                     "takes": key.expected,
                     "default": key.default_value(),
                     "change": change(key.change),
                     "purpose": key.documentation,
-                    "environment": config::environment_name(key.name),
+                    "environment": config::environment_name(&name),
                 })
             });
             writeln!(stdout, "{}", Value::from_iter(list))?;
             return Ok(());
         }
         let mut table = Table::new(["KEY", "TYPE", "DEFAULT", "APPLIES", "DESCRIPTION"]);
-        for key in config::keys() {
+        for (name, _, key) in all {
             let default = key.default_value().unwrap_or("-").to_owned();
-            let texts = [key.name, key.kind.name(), &default, change(key.change), key.documentation];
+            let texts = [&name, key.kind.name(), &default, change(key.change), key.documentation];
             table.push(texts.map(str::to_owned));
         }
         Ok(table.write(&mut stdout)?)

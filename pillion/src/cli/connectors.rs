@@ -2,33 +2,23 @@
 
 use std::cell::Cell;
 use std::io::Write;
-use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
 use clap::Args;
+use pillion_cdc::internal::subscription::SubscriptionConfig;
 use pillion_cdc::{ConnectorConfig, PostgresUrl};
-use pillion_client::SecurityConfig;
 
-use super::cluster::BOOTSTRAP_ALIASES;
+use super::cluster_access::AccessFlags;
 use super::flags::{ConfigurationFlags, SourceFlags};
-use super::profile::store::Profiles;
-use super::security;
-use crate::config::{self, Configuration, Layers, Parts};
+use crate::config::{Configuration, Layers, Parts};
 
 /// The database, the cluster and the settings of one connector or several.
 #[derive(Debug, Args)]
 pub(super) struct ConnectorsFlags {
     #[command(flatten)]
     source: SourceFlags,
-    /// Brokers that the connector publishes to, separated by commas
-    #[arg(short, long, aliases = BOOTSTRAP_ALIASES, value_name = "HOST[:PORT]")]
-    bootstrap: Option<String>,
-    /// Use the address and credentials of a saved profile instead of the configured ones
-    #[arg(long, value_name = "NAME")]
-    profile: Option<String>,
-    /// Use the address and credentials of a Kafka client properties file instead of the configured ones
-    #[arg(long, value_name = "FILE", conflicts_with = "profile")]
-    command_config: Option<PathBuf>,
+    #[command(flatten)]
+    access: AccessFlags,
     #[command(flatten)]
     configuration: ConfigurationFlags,
     /// Whether the configuration's warnings were printed.
@@ -47,7 +37,17 @@ pub(super) struct Chosen {
 impl ConnectorsFlags {
     /// All that are meant, one at least.
     pub(super) fn all(&self) -> Result<Vec<Chosen>> {
-        self.read(&self.source)
+        let chosen = self.read(&self.source)?;
+        if chosen.is_empty() {
+            bail!("the configuration has no connector; name a database with --postgres URL");
+        }
+        Ok(chosen)
+    }
+
+    /// The connectors that are meant and, without `--connector`, the subscriptions. One of the lists may be empty.
+    pub(super) fn with_subscriptions(&self) -> Result<(Vec<Chosen>, Vec<SubscriptionConfig>)> {
+        let layers = self.layers(|layers| self.source.add_to(layers));
+        Ok((self.read(&self.source)?, super::subscription::with_access(layers, &self.access)?))
     }
 
     /// Those that are meant and read an outbox, one at least.
@@ -83,59 +83,17 @@ impl ConnectorsFlags {
 
     fn read(&self, source: &SourceFlags) -> Result<Vec<Chosen>> {
         let parts = Parts { broker: false, connector: true };
-        let profile = self.profile.as_ref().map(|name| Profiles::load()?.get(name).cloned()).transpose()?;
-        let layers = self.configuration.layers(parts, |layers| {
-            source.add_to(layers);
-            for (key, value) in profile.iter().flat_map(|profile| profile.settings()) {
-                layers.add_flag("--profile", key, value.to_owned());
-            }
-            if let Some(bootstrap) = &self.bootstrap {
-                layers.add_flag("--bootstrap", config::BOOTSTRAP_SERVERS, bootstrap.clone());
-            }
-        });
+        let mut layers = self.layers(|layers| source.add_to(layers));
+        self.access.add_to(&mut layers)?;
         if !self.has_warned.replace(true) {
             print_warnings(&layers)?;
         }
         let configuration = Configuration::read(layers, parts)?;
         let plain = self.source.connector.clone().unwrap_or_else(|| "default".to_owned());
         let mut chosen = listed(configuration, plain);
-        if let Some(profile) = &profile {
-            // A connector's own section overrides flags, and no configured credential may reach the profile's cluster.
-            let servers = config::bootstrap_servers(self.bootstrap.as_deref().unwrap_or(profile.bootstrap()));
-            for Chosen { config, .. } in &mut chosen {
-                config.bootstrap_servers = servers.split(',').map(str::to_owned).collect();
-                config.security = profile.security()?;
-            }
-        }
-        if let Some(path) = &self.command_config {
-            self.use_client_file(path, &mut chosen)?;
-        }
-        if chosen.is_empty() {
-            bail!("the configuration has no connector; name a database with --postgres URL");
-        }
+        self.access
+            .replace(chosen.iter_mut().map(|one| (&mut one.config.bootstrap_servers, &mut one.config.security)))?;
         Ok(chosen)
-    }
-
-    /// Replaces the connectors' credentials, and their address if the file has one. A connector that runs beside a
-    /// secured broker has no credentials that another process could use.
-    fn use_client_file(&self, path: &Path, chosen: &mut [Chosen]) -> Result<()> {
-        let (mut client, mut servers) = (SecurityConfig::default(), None);
-        for (key, value) in config::read_properties(path).map_err(anyhow::Error::msg)? {
-            if SecurityConfig::is_key(&key) {
-                security::set(&mut client, &key, &value, &path.to_string_lossy())?;
-            } else if key == config::BOOTSTRAP_SERVERS {
-                servers = Some(value);
-            }
-        }
-        security::validate(&client)?;
-        let servers = self.bootstrap.as_ref().or(servers.as_ref()).map(|list| config::bootstrap_servers(list));
-        for Chosen { config, .. } in chosen {
-            config.security = client.clone();
-            if let Some(servers) = &servers {
-                config.bootstrap_servers = servers.split(',').map(str::to_owned).collect();
-            }
-        }
-        Ok(())
     }
 
     /// The one that is meant and reads an outbox.

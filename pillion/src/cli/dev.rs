@@ -28,6 +28,8 @@ Examples:
 
 Without --data-dir, the data is temporary: its default applies only to `broker` and `run`.
 A connector with --capture tables is retried (on.failure=pause) until its tables exist.
+With an outbox, the table scheduled_events is ready, and the topics outbox.event.* are delivered
+into received_events unless you configure subscriptions.
 
 An installed PostgreSQL is used if there is one; otherwise it is downloaded once (about 15 MB).
 It listens on 127.0.0.1, and your service can use it. The first line on standard output is the
@@ -151,6 +153,23 @@ impl Arguments {
         if !self.tables.is_empty() {
             layers.add_flag("--table", config::TABLE_INCLUDE_LIST, self.tables.join(","));
         }
+        if layers.value(config::CAPTURE).is_none_or(|kind| !kind.trim().eq_ignore_ascii_case("tables")) {
+            add_saga_defaults(layers);
+        }
+    }
+}
+
+/// Schedules events into the first outbox, and subscribes to the outboxes' topics unless a subscription is configured.
+fn add_saga_defaults(layers: &mut Layers) {
+    let tables = layers.value(config::TABLE_INCLUDE_LIST).unwrap_or("outbox");
+    let first = tables.split(',').next().unwrap_or_default().trim().to_owned();
+    // A pattern names no table whose columns could be copied.
+    if !layers.has(config::SCHEDULE_TABLE) && first.chars().all(|it| it.is_alphanumeric() || "._".contains(it)) {
+        layers.add_default(config::SCHEDULE_TABLE, "public.scheduled_events");
+        layers.add_default(config::SCHEDULE_OUTBOX_TABLE, &first);
+    }
+    if !layers.has_subscriptions() {
+        layers.add_flag("pillion dev", "subscription.dev.topics.pattern", r"outbox\.event\..*".to_owned());
     }
 }
 

@@ -7,11 +7,12 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use pillion_cdc::ReplicaSetTable;
 use pillion_cdc::checks::{self, Finding, Verdict};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::connectors::ConnectorsFlags;
 use super::flags::ReplicaSetFlags;
 use super::process::{self, Kind};
+use super::subscription::Inspection;
 use super::text::{row, without_library_terms, write_columns};
 use crate::config::CLUSTER_POSTGRES;
 
@@ -27,7 +28,7 @@ type Line = (&'static str, Verdict, String);
 #[command(after_help = "\
 Examples:
   pillion doctor --postgres URL -b 127.0.0.1:9092
-  pillion doctor --config pillion.toml                 check every connector in the file
+  pillion doctor --config pillion.toml                 check every connector and subscription
   pillion doctor --config pillion.toml --json          for a deployment pipeline
   pillion doctor --config pillion.toml --command-config client.properties   a secured broker
   pillion doctor --cluster URL                         check a replica set's database
@@ -47,12 +48,15 @@ pub(super) struct Arguments {
 impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
         let layers = self.connectors.layers(|layers| self.replica_set.add_to(layers));
-        let chosen = match self.connectors.all() {
-            Err(error) if layers.has(CLUSTER_POSTGRES) && error.to_string().starts_with(NO_CONNECTOR) => Vec::new(),
+        let (chosen, subscriptions) = match self.connectors.with_subscriptions() {
+            Err(error) if layers.has(CLUSTER_POSTGRES) && error.to_string().starts_with(NO_CONNECTOR) => {
+                Default::default()
+            }
             chosen => chosen?,
         };
         process::run(Kind::Tool, async {
-            let (mut examined, has_several) = (Vec::with_capacity(chosen.len()), chosen.len() > 1);
+            let (mut examined, has_several) =
+                (Vec::with_capacity(chosen.len()), chosen.len() + subscriptions.len() > 1);
             for one in chosen {
                 if has_several && !self.json {
                     let blank = if examined.is_empty() { "" } else { "\n" };
@@ -62,7 +66,16 @@ impl Arguments {
                     true => checks::examine(&one.config).await,
                     false => checks::examine_with(&one.config, &|found| print(&line(found))).await,
                 };
-                examined.push((Some(one.name), findings.iter().map(line).collect::<Vec<_>>()));
+                examined.push((json!({ "connector": one.name }), findings.iter().map(line).collect::<Vec<_>>()));
+            }
+            for config in subscriptions {
+                let name = config.name.clone();
+                let lines = Inspection::of(config).await.findings();
+                if !self.json {
+                    writeln!(std::io::stdout(), "{}subscription {name}", if examined.is_empty() { "" } else { "\n" })?;
+                    lines.iter().for_each(print);
+                }
+                examined.push((json!({ "connector": null, "subscription": name }), lines));
             }
             let failures = examined.iter().flat_map(|(_, lines)| lines).filter(|line| line.1 == Verdict::Failed);
             let mut failed = failures.count();
@@ -76,7 +89,7 @@ impl Arguments {
                     print(&line);
                 }
                 if examined.is_empty() {
-                    examined.push((None, Vec::new()));
+                    examined.push((json!({ "connector": null }), Vec::new()));
                 }
                 // Every connector of a member depends on it.
                 examined.iter_mut().for_each(|(_, lines)| lines.push(line.clone()));
@@ -111,15 +124,14 @@ fn line(found: &Finding) -> Line {
     (found.check.name(), found.verdict, found.message.clone())
 }
 
-fn document(examined: &[(Option<String>, Vec<Line>)]) -> serde_json::Value {
+fn document(examined: &[(Value, Vec<Line>)]) -> Value {
     let finding =
         |(check, verdict, message): &Line| json!({ "check": check, "result": verdict.to_string(), "message": message });
-    let one = |(name, lines): &(Option<String>, Vec<Line>)| {
-        json!({
-            "connector": name,
-            "ready": lines.iter().all(|(_, verdict, _)| *verdict < Verdict::Skipped),
-            "checks": lines.iter().map(finding).collect::<Vec<_>>(),
-        })
+    let one = |(subject, lines): &(Value, Vec<Line>)| {
+        let mut document = subject.clone();
+        document["ready"] = lines.iter().all(|(_, verdict, _)| *verdict < Verdict::Skipped).into();
+        document["checks"] = lines.iter().map(finding).collect();
+        document
     };
     examined.iter().map(one).collect()
 }

@@ -14,6 +14,8 @@ use clap::{Args, Subcommand};
 use super::process::{self, Kind};
 
 pub(super) use lag::{GROUPS_MAX, GroupLag, lag_counter, lag_of};
+pub(super) use places::Place;
+pub(super) use reset::{parse_target, plan_document, write_plan};
 
 /// List, describe, configure, reset and delete consumer groups and share groups
 #[derive(Debug, Args)]

@@ -31,13 +31,18 @@ pub(super) fn read(
     plain: &Settings,
     named: &Named,
     has_broker: bool,
+    has_subscriptions: bool,
     problems: &mut Vec<String>,
     warnings: &mut Vec<String>,
 ) -> (Option<ConnectorConfig>, Vec<NamedConnector>) {
-    let is_alone = named.is_empty();
+    let is_alone = named.is_empty() && !has_subscriptions;
     // A command that needs no database may have put a stand-in into such a template.
     let is_template = !is_alone && !names_database(plain);
     let is_inherited_only = is_template && !has_stand_in(plain);
+    if is_inherited_only && is_given(plain, keys::SCHEDULE_TABLE) {
+        problems
+            .push("schedule.table is not inherited; set it in the section of each connector that has one".to_owned());
+    }
     let url = if is_inherited_only { NO_DATABASE.parse().ok() } else { postgres_url(plain, problems) };
     let (mut connector, mut inherited_problems) = (None, Vec::new());
     if let Some(url) = url {
@@ -217,7 +222,7 @@ fn exclusive_names(config: &ConnectorConfig) -> [(&'static str, String, IsShared
 }
 
 /// From `postgres.url`, or from Debezium's `database.*`.
-fn postgres_url(settings: &Settings, problems: &mut Vec<String>) -> Option<PostgresUrl> {
+pub(super) fn postgres_url(settings: &Settings, problems: &mut Vec<String>) -> Option<PostgresUrl> {
     let given = keys::DATABASE_KEYS.iter().filter_map(|(key, name)| Some((*key, *name, settings.get(key)?)));
     let given: Vec<_> = given.collect();
     // A stand-in that a command put there gives way to whatever was said.

@@ -1,5 +1,6 @@
 //! Every key with the value in force, for `pillion config`.
 
+use pillion_cdc::internal::subscription::subscription_settings;
 use pillion_cdc::{ConnectorConfig, SnapshotMode};
 
 use super::connectors::{NO_DATABASE, NamedConnector};
@@ -8,6 +9,7 @@ use super::layers::{Layers, Origin, Said, Setting};
 use super::named;
 use super::problem::ConfigurationError;
 use super::redaction::{HIDDEN, masked, without_salt};
+use super::subscriptions::Subscription;
 use super::typed::{Configuration, Parts};
 
 /// What is listed of a connector with a name though it does not say it: nothing else it inherits is its own.
@@ -30,7 +32,7 @@ pub(crate) struct EffectiveSetting {
 /// # Errors
 /// Every problem at once.
 pub(crate) fn effective(layers: Layers) -> Result<Vec<EffectiveSetting>, ConfigurationError> {
-    let Said { plain, named, of_broker, .. } = layers.said();
+    let Said { plain, named, subscriptions, of_broker, .. } = layers.said();
     let mut layers = layers;
     layers.add_default(keys::POSTGRES_URL, NO_DATABASE);
     let configuration = Configuration::read(layers, Parts { broker: true, connector: true })?;
@@ -63,6 +65,18 @@ pub(crate) fn effective(layers: Layers) -> Result<Vec<EffectiveSetting>, Configu
                 value,
                 origin: origin_of(setting),
             });
+        }
+    }
+    for (Subscription { config, .. }, own) in configuration.subscriptions.iter().zip(subscriptions.values()) {
+        let defaults = subscription_settings().filter(|row| !own.contains_key(row.name));
+        for (key, default) in
+            own.keys().map(|key| (*key, None)).chain(defaults.map(|row| (row.name, row.default_value())))
+        {
+            let setting = own.get(key).or(plain.get(key).filter(|_| key == keys::AUTO_INIT));
+            let url = (key == keys::POSTGRES_URL).then(|| masked(&config.postgres.to_string()));
+            let value = url.or_else(|| shown(key, setting, None)).or(default.map(str::to_owned));
+            let key = format!("subscription.{}.{key}", config.name);
+            effective.push(EffectiveSetting { key, value, origin: origin_of(setting) });
         }
     }
     Ok(effective)

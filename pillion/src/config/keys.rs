@@ -80,6 +80,10 @@ pub(crate) const SNAPSHOT_MODE: &str = "snapshot.mode";
 pub(crate) const TOPIC_PREFIX: &str = "topic.prefix";
 /// The topic for rows that cannot be published.
 pub(crate) const DEAD_LETTER_TOPIC: &str = "dead.letter.topic";
+/// The table of scheduled events.
+pub(crate) const SCHEDULE_TABLE: &str = "schedule.table";
+/// The outbox that receives them.
+pub(crate) const SCHEDULE_OUTBOX_TABLE: &str = "schedule.outbox.table";
 /// The database's name, where [`DATABASE_KEYS`] name it.
 pub(crate) const DATABASE_NAME: &str = "database.dbname";
 
@@ -181,7 +185,7 @@ pub(crate) fn suggestion(key: &str) -> String {
     nearest(&key.to_ascii_lowercase(), KEYS.iter().map(|known| known.name.to_owned()))
 }
 
-fn nearest(wanted: &str, known: impl Iterator<Item = String>) -> String {
+pub(super) fn nearest(wanted: &str, known: impl Iterator<Item = String>) -> String {
     let scored = known.map(|known| (strsim::jaro_winkler(wanted, &known), known));
     match scored.max_by(|(left, _), (right, _)| left.total_cmp(right)) {
         Some((score, known)) if score >= SIMILARITY_MIN => format!("did you mean {known}?"),

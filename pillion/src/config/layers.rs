@@ -17,7 +17,7 @@ use super::named::{self, Named};
 use super::problem::PROBLEMS_MAX;
 use super::properties::{self, Pairs};
 use super::redaction::{self, Secrets};
-use super::{security, values};
+use super::{security, subscriptions, values};
 
 /// Where a value comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,6 +70,8 @@ pub(super) struct Said {
     pub(super) plain: Settings,
     /// By keys of one connector only.
     pub(super) named: Named,
+    /// The keys of each subscription.
+    pub(super) subscriptions: Named,
     /// The broker's values of the TLS and SASL keys that connectors have too.
     pub(super) of_broker: Settings,
     /// Whether Kafka's settings secure a controller's listener.
@@ -146,7 +148,8 @@ impl Layers {
 
     /// The secrets inside the values that messages may quote.
     pub(super) fn secrets(&self) -> Secrets {
-        let layers = self.said.named.values().chain([&self.said.plain, &self.said.of_broker, &self.selected]);
+        let sections = self.said.named.values().chain(self.said.subscriptions.values());
+        let layers = sections.chain([&self.said.plain, &self.said.of_broker, &self.selected]);
         let quotable = layers.flatten().filter(|(key, _)| !is_never_quoted(key));
         redaction::secrets(quotable.map(|(_, setting)| setting.value.as_str()))
     }
@@ -203,6 +206,9 @@ impl Layers {
                         // A connector may inherit everything.
                         self.said.named.entry(name.clone()).or_default();
                     }
+                    if prefix == "subscription" && named::is_name(name) {
+                        self.said.subscriptions.entry(name.clone()).or_default();
+                    }
                     self.add_table(&key, table, origin);
                 }
                 value => match plain_text(value) {
@@ -217,7 +223,7 @@ impl Layers {
     }
 
     /// Adds a flag of its own, such as `--data-dir`.
-    pub(crate) fn add_flag(&mut self, flag: &str, key: &'static str, value: String) {
+    pub(crate) fn add_flag(&mut self, flag: &str, key: &str, value: String) {
         self.add(key, value, Origin::Flag(flag.to_owned()));
     }
 
@@ -244,6 +250,7 @@ impl Layers {
         let (key, origin) = (key.trim(), Origin::Flag(set_flag(key.trim(), !value.is_empty())));
         let part = match named::split(key) {
             Some(_) => Some(Part::Connector),
+            None if subscriptions::find(key).is_some() => Some(Part::Connector),
             None if keys::listeners::is_shared(key) => None,
             None => keys::find(key).map(|(_, part)| part),
         };
@@ -275,6 +282,27 @@ impl Layers {
             }
         }
         self.said.named.clear();
+        self.said.subscriptions.clear();
+    }
+
+    /// Whether a subscription is configured.
+    pub(crate) fn has_subscriptions(&self) -> bool {
+        !self.said.subscriptions.is_empty()
+    }
+
+    /// Leaves one subscription only. If none is configured, it gets the defaults.
+    pub(crate) fn select_subscription(&mut self, name: &str) {
+        let mut all = std::mem::take(&mut self.said.subscriptions);
+        match all.remove(name).or_else(|| (all.is_empty() && named::is_name(name)).then(Settings::new)) {
+            Some(own) => drop(self.said.subscriptions.insert(name.to_owned(), own)),
+            None if all.is_empty() => {
+                self.problems.push("a subscription's name has 1 to 40 characters from a-z 0-9 _".to_owned())
+            }
+            None => {
+                let known = all.into_keys().collect::<Vec<_>>().join(", ");
+                self.problems.push(format!("no subscription has this name; the configured ones are {known}"));
+            }
+        }
     }
 
     fn add(&mut self, key: &str, value: String, origin: Origin) {
@@ -285,6 +313,19 @@ impl Layers {
             },
             (None, Some((key, _))) => return self.add_plain(key, value, origin),
             (None, None) if self.problems.len() >= PROBLEMS_MAX => return,
+            (None, None) if let Some(found) = subscriptions::find(key) => {
+                match found.and_then(|(name, own)| Ok((name, own, values::normalized(own, value.clone())?))) {
+                    Ok((name, own, value)) => {
+                        self.said
+                            .subscriptions
+                            .entry(name.to_owned())
+                            .or_default()
+                            .insert(own, Setting { value, origin });
+                        return;
+                    }
+                    Err(reason) => reason,
+                }
+            }
             (None, None) => match kafka::explanation(key, &value) {
                 Some(reason) => reason.to_owned(),
                 None => format!("unknown key; {}", keys::suggestion(key)),

@@ -95,6 +95,14 @@ pub(super) fn inherited(plain: &Settings, name: &str, own: &Settings) -> Setting
         (keys::PUBLICATION_NAME, default(format!("pillion_{kind}_{name}"))),
         (keys::CLIENT_ID, default(format!("pillion-cdc-{name}"))),
     ]);
+    // Two connectors would release the same events into different outboxes.
+    settings.retain(|key, _| ![keys::SCHEDULE_TABLE, keys::SCHEDULE_OUTBOX_TABLE].contains(key));
+    override_with(&mut settings, own);
+    settings
+}
+
+/// Puts a section's own settings over the inherited ones.
+pub(super) fn override_with(settings: &mut Settings, own: &Settings) {
     // An address given in one way replaces one given in the other.
     let parts = keys::DATABASE_KEYS.map(|(key, _)| key);
     if own.contains_key(keys::POSTGRES_URL) {
@@ -103,7 +111,6 @@ pub(super) fn inherited(plain: &Settings, name: &str, own: &Settings) -> Setting
         settings.remove(keys::POSTGRES_URL);
     }
     settings.extend(own.clone());
-    settings
 }
 
 #[cfg(test)]

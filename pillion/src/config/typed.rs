@@ -15,6 +15,7 @@ use super::layers::{Layers, Origin, Said, Setting, Settings};
 use super::listeners;
 use super::problem::ConfigurationError;
 use super::security::BrokerSecurity;
+use super::subscriptions::{self, Subscription};
 
 /// Which parts of pillion a command runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -45,6 +46,8 @@ pub(crate) struct Configuration {
     pub(crate) connector: Option<ConnectorConfig>,
     /// Further connectors, in the order of their names.
     pub(crate) named_connectors: Vec<NamedConnector>,
+    /// The subscriptions, which run where connectors do.
+    pub(crate) subscriptions: Vec<Subscription>,
     /// Whether `bootstrap.servers` was given; if not, a broker of our own takes its place.
     pub(crate) is_bootstrap_given: bool,
     /// Metrics, health and the page.
@@ -71,7 +74,7 @@ impl Configuration {
         let (secrets, initial_topics) = (layers.secrets(), layers.initial_topics().to_vec());
         let (said, problems, warnings) = layers.into_parts();
         let fixed = FixedSettings::of(&said, parts);
-        let Said { plain, named, of_broker, has_secured_controller } = said;
+        let Said { plain, named, subscriptions, of_broker, has_secured_controller } = said;
         let mut reader = Reader { settings: plain, problems, warnings };
         let mut broker = parts.broker.then(|| reader.broker());
         let arbiter = broker.as_ref().and_then(|config| reader.arbiter(config));
@@ -82,11 +85,13 @@ impl Configuration {
             BrokerSecurity { plain, of_broker: &of_broker, has_client, has_secured_controller, problems, warnings }
                 .apply(config);
         }
-        let (connector, named_connectors) = match parts.connector {
-            true => {
-                connectors::read(&reader.settings, &named, parts.broker, &mut reader.problems, &mut reader.warnings)
-            }
-            false => (None, Vec::new()),
+        let Reader { settings: plain, problems, warnings } = &mut reader;
+        let ((connector, named_connectors), subscriptions) = match parts.connector {
+            true => (
+                connectors::read(plain, &named, parts.broker, !subscriptions.is_empty(), problems, warnings),
+                subscriptions::read(plain, &subscriptions, problems),
+            ),
+            false => Default::default(),
         };
         let (console, console_options) = reader.console();
         let is_bootstrap_given = reader.settings.contains_key(keys::BOOTSTRAP_SERVERS);
@@ -98,6 +103,7 @@ impl Configuration {
             arbiter,
             connector,
             named_connectors,
+            subscriptions,
             is_bootstrap_given,
             console,
             console_options,

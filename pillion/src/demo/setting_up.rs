@@ -244,6 +244,7 @@ fn configuration(data: &Path, listen: &str, outboxes: &[(&str, &str)]) -> Result
         arbiter: None,
         connector: None,
         named_connectors,
+        subscriptions: Vec::new(),
         is_bootstrap_given: false,
         console: pillion_console::ConsoleConfig::default(),
         console_options: pillion_console::ConsoleOptions::default(),

@@ -3,6 +3,8 @@
 use std::fmt::Write as _;
 
 use pillion_cdc::ConnectorConfig;
+use pillion_cdc::internal::subscription::subscription_settings;
+use pillion_settings::Description;
 
 use crate::config::{self, Key, Part};
 
@@ -37,16 +39,21 @@ pub(super) fn document() -> String {
                  its own kind, and `table.include.list` and `dead.letter.topic` only if the top-level `capture` equals its \
                  own. Table connectors that publish to one cluster need different values of `topic.prefix`.";
     write_section(&mut page, "Table capture settings", words, |key| ConnectorConfig::is_table_option(key.name));
+    let words = "Write these in a `[subscription.<name>]` section, as `subscription.<name>.<key>`, or as \
+                 `PILLION_SUBSCRIPTION_<NAME>_<KEY>`. A [subscription](subscriptions.md) also takes `postgres.url`, \
+                 `database.*`, `bootstrap.servers` and the connector's TLS and SASL keys, and inherits their top-level values.";
+    write_section(&mut page, "Subscription settings", words, |_| false);
+    page.extend(subscription_settings().map(row));
     page
 }
 
 fn write_section(page: &mut String, title: &str, words: &str, is_listed: impl Fn(&Key) -> bool) {
     // Writing to a String cannot fail.
     let _ = write!(page, "\n## {title}\n\n{words}\n\n| Key | Values | Default | Change | Description |\n|-|-|-|-|-|\n");
-    page.extend(config::keys().iter().filter(|key| is_listed(key)).map(row));
+    page.extend(config::keys().iter().filter(|key| is_listed(key)).map(|key| row(key)));
 }
 
-fn row(key: &Key) -> String {
+fn row(key: &Description) -> String {
     let change = super::change(key.change);
     let default = key.default_value().map_or_else(String::new, |default| format!("`{default}`"));
     let cell = |text: &str| text.replace('|', "\\|");

@@ -141,36 +141,48 @@ impl ResetOffsets {
     fn write(&self, planned: &[Planned], is_share_group: bool) -> Result<()> {
         let mut stdout = std::io::stdout().lock();
         if self.json {
-            let one = |one: &Planned| {
-                json!({
-                    "topic": one.topic,
-                    "partition": one.partition,
-                    "committedOffset": one.current,
-                    "newOffset": one.offset,
-                    "note": one.note,
-                })
-            };
-            let partitions: Vec<Value> = planned.iter().map(one).collect();
-            let document = json!({ "group": self.group, "executed": self.execute, "partitions": partitions });
-            write_json(&mut stdout, &document)?;
-            return Ok(());
+            let document =
+                json!({ "group": self.group, "executed": self.execute, "partitions": plan_document(planned) });
+            return Ok(write_json(&mut stdout, &document)?);
         }
-        let current = if is_share_group { ">START" } else { ">COMMITTED" };
-        let mut table = Table::new(["TOPIC", ">PARTITION", current, ">NEW", "NOTE"]);
-        for one in planned {
-            let note = one.note.unwrap_or_default().to_owned();
-            let numbers = (one.partition.to_string(), or_dash(one.current), one.offset.to_string());
-            table.push([one.topic.clone(), numbers.0, numbers.1, numbers.2, note]);
-        }
-        table.write(&mut stdout)?;
-        if !self.execute {
-            writeln!(stdout, "\nnothing was changed; add --execute to commit these offsets")?;
-        }
-        Ok(())
+        write_plan(&mut stdout, planned, if is_share_group { ">START" } else { ">COMMITTED" }, self.execute)
     }
 }
 
-fn parse_target(text: &str) -> Result<Target, String> {
+pub(crate) fn plan_document(planned: &[Planned]) -> Value {
+    let one = |one: &Planned| {
+        json!({
+            "topic": one.topic,
+            "partition": one.partition,
+            "committedOffset": one.current,
+            "newOffset": one.offset,
+            "note": one.note,
+        })
+    };
+    planned.iter().map(one).collect()
+}
+
+/// `current` is the heading of the offsets before the reset.
+pub(crate) fn write_plan(
+    out: &mut impl Write,
+    planned: &[Planned],
+    current: &'static str,
+    is_executed: bool,
+) -> Result<()> {
+    let mut table = Table::new(["TOPIC", ">PARTITION", current, ">NEW", "NOTE"]);
+    for one in planned {
+        let note = one.note.unwrap_or_default().to_owned();
+        let numbers = (one.partition.to_string(), or_dash(one.current), one.offset.to_string());
+        table.push([one.topic.clone(), numbers.0, numbers.1, numbers.2, note]);
+    }
+    table.write(out)?;
+    if !is_executed {
+        writeln!(out, "\nnothing was changed; add --execute to commit these offsets")?;
+    }
+    Ok(())
+}
+
+pub(crate) fn parse_target(text: &str) -> Result<Target, String> {
     match text {
         "start" | "earliest" => Ok(Target::Start),
         "end" | "latest" => Ok(Target::End),

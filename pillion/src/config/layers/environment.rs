@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use super::{Layers, Origin, Setting};
 use crate::config::kafka::environment::{OWN_DATA_DIRECTORY, Variables};
 use crate::config::keys::{self, ADVERTISED_LISTENERS, KAFKA_ENVIRONMENT, LISTENERS, LOG_DIRS, Variable};
-use crate::config::{redaction, security};
+use crate::config::{redaction, security, subscriptions};
 
 /// The configuration file of the default command of pillion's image.
 const IMAGE_FILE: &str = "/etc/pillion/pillion.toml";
@@ -37,6 +37,7 @@ impl Layers {
             match keys::variable(&name) {
                 Variable::Key(key) => self.add(key, value, Origin::Environment(name)),
                 Variable::Named(connector, key) => self.add_named(connector, key, value, Origin::Environment(name)),
+                _ if let Some(key) = subscriptions::variable(&name) => self.add(&key, value, Origin::Environment(name)),
                 Variable::Ignored => {}
                 Variable::Unknown => {
                     let suggestion = keys::variable_suggestion(&name);

@@ -1,0 +1,203 @@
+//! Turns records into the columns of one call of the delivery function. PostgreSQL can reject no value in them.
+
+use std::borrow::Cow;
+use std::collections::HashSet;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use opentelemetry::KeyValue;
+use opentelemetry::trace::{Span as _, SpanBuilder, SpanKind, Status};
+use opentelemetry_sdk::trace::Span;
+use pillion_client::{ConsumedRecord, Header};
+use pillion_trace_context::conventions::{self, operation_type};
+use pillion_trace_context::telemetry::RecordTracer;
+use pillion_trace_context::{Propagators, TracingSpanContext};
+use ring::digest::{Context, SHA256};
+use serde::Serialize;
+use tokio_postgres::types::{ToSql, Type};
+use uuid::Uuid;
+
+use super::config::SubscriptionConfig;
+use super::error::Result;
+
+/// The size that each header counts in addition to its bytes.
+pub(super) const HEADER_OVERHEAD_BYTES: usize = 128;
+/// The last day of the year 9999, after which drivers such as psycopg cannot read a row.
+const TIMESTAMP_MS_MAX: u64 = 253_402_214_400_000;
+const ATTRIBUTE_BYTES_MAX: usize = 1024;
+
+/// Events in order, as one array per column.
+#[derive(Default)]
+pub(super) struct Batch<'a> {
+    seen: HashSet<Uuid>,
+    hashes: Vec<Uuid>,
+    ids: Vec<Option<&'a str>>,
+    types: Vec<Option<&'a str>>,
+    keys: Vec<Option<Cow<'a, str>>>,
+    payloads: Vec<Option<Cow<'a, str>>>,
+    encodings: Vec<&'static str>,
+    headers: Vec<String>,
+    contexts: Vec<Option<String>>,
+    topics: Vec<&'a str>,
+    partitions: Vec<i32>,
+    offsets: Vec<i64>,
+    times: Vec<Option<SystemTime>>,
+    lanes: Vec<Option<i64>>,
+    /// Each with its event's index from 1.
+    spans: Vec<(i64, Span)>,
+}
+
+/// A key and a value as text: both unchanged, or both in Base64.
+#[derive(Serialize)]
+struct Pair<'a> {
+    key: Option<Cow<'a, str>>,
+    value: Option<Cow<'a, str>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    encoding: Option<&'static str>,
+}
+
+impl<'a> Batch<'a> {
+    /// Adds a record, unless the batch has its event already.
+    pub(super) fn push(
+        &mut self,
+        record: &'a ConsumedRecord,
+        config: &SubscriptionConfig,
+        tracer: Option<&RecordTracer>,
+    ) {
+        let (topic, key) = (Some(record.topic.as_bytes()), record.key.as_deref());
+        let id = header(record, config.id_header.as_deref().unwrap_or("id")).filter(|id| !id.is_empty());
+        let hash = match id.filter(|_| config.id_header.is_some()) {
+            // A tombstone may have the id of the deletion that it follows.
+            Some(id) => digest(&[topic, key, Some(id), record.value.as_ref().map(|_| &[][..])]),
+            None => record_hash(record),
+        };
+        if !self.seen.insert(hash) {
+            return;
+        }
+        let id = id.and_then(text);
+        let event_type = header(record, "type").or_else(|| header(record, "eventType")).and_then(text);
+        let pair = Pair::new(key, record.value.as_deref());
+        let headers = record.headers.iter().map(|Header { key, value }| (&**key, value.as_deref()));
+        let pairs: Vec<_> = headers.clone().map(|(key, value)| Pair::new(Some(key.as_bytes()), value)).collect();
+        let time_ms = u64::try_from(record.timestamp_ms).ok().filter(|time_ms| *time_ms < TIMESTAMP_MS_MAX);
+        let mut context = Propagators::in_force().extract(headers).into_context();
+        let span = tracer
+            .zip(context.as_mut())
+            .and_then(|(tracer, context)| tracer.start_child(context, || describe(record, config, id, event_type)));
+        self.hashes.push(hash);
+        self.ids.push(id);
+        self.types.push(event_type);
+        self.keys.push(pair.key);
+        self.payloads.push(pair.value);
+        self.encodings.push(pair.encoding.unwrap_or("utf8"));
+        self.headers.push(serde_json::to_string(&pairs).expect("texts can be serialized"));
+        self.contexts.push(context.as_ref().map(TracingSpanContext::format));
+        self.topics.push(&record.topic);
+        self.partitions.push(record.partition);
+        self.offsets.push(record.offset);
+        self.times.push(time_ms.map(|time_ms| UNIX_EPOCH + Duration::from_millis(time_ms)));
+        self.lanes.push(key.map(|_| digest(&[topic, key]).as_u64_pair().0.cast_signed()));
+        self.spans.extend(span.map(|span| (self.hashes.len() as i64, span)));
+    }
+
+    /// The arrays in the order of the function's parameters.
+    pub(super) fn columns(&self) -> [(&(dyn ToSql + Sync), Type); 13] {
+        [
+            (&self.hashes, Type::UUID_ARRAY),
+            (&self.ids, Type::TEXT_ARRAY),
+            (&self.types, Type::TEXT_ARRAY),
+            (&self.keys, Type::TEXT_ARRAY),
+            (&self.payloads, Type::TEXT_ARRAY),
+            (&self.encodings, Type::TEXT_ARRAY),
+            (&self.headers, Type::TEXT_ARRAY),
+            (&self.contexts, Type::TEXT_ARRAY),
+            (&self.topics, Type::TEXT_ARRAY),
+            (&self.partitions, Type::INT4_ARRAY),
+            (&self.offsets, Type::INT8_ARRAY),
+            (&self.times, Type::TIMESTAMPTZ_ARRAY),
+            (&self.lanes, Type::INT8_ARRAY),
+        ]
+    }
+
+    /// Ends the spans with the function's result, and returns the number of new events.
+    pub(super) fn finish(self, duplicates: Result<Vec<i64>>) -> Result<usize> {
+        for (index, mut span) in self.spans {
+            match &duplicates {
+                Ok(all) if all.contains(&index) => span.set_attribute(KeyValue::new("pillion.duplicate", true)),
+                Ok(_) => {}
+                Err(error) => span.set_status(Status::error(error.to_string())),
+            }
+        }
+        Ok(self.hashes.len().saturating_sub(duplicates?.len()))
+    }
+}
+
+impl<'a> Pair<'a> {
+    fn new(key: Option<&'a [u8]>, value: Option<&'a [u8]>) -> Self {
+        let encoded = |bytes: &[u8]| Cow::Owned(BASE64_STANDARD.encode(bytes));
+        match (key.map(text), value.map(text)) {
+            (Some(None), _) | (_, Some(None)) => {
+                Self { key: key.map(encoded), value: value.map(encoded), encoding: Some("base64") }
+            }
+            (key, value) => {
+                Self { key: key.flatten().map(Cow::from), value: value.flatten().map(Cow::from), encoding: None }
+            }
+        }
+    }
+}
+
+/// Identifies a record at its place in a log. The hashes are stored, so their input must never change.
+pub(super) fn record_hash(record: &ConsumedRecord) -> Uuid {
+    let numbers = [record.partition.into(), record.offset, record.timestamp_ms].map(i64::to_be_bytes);
+    let (key, value) = (record.key.as_deref(), record.value.as_deref());
+    digest(&[Some(record.topic.as_bytes()), Some(numbers.as_flattened()), key, value, header(record, "id")])
+}
+
+/// The size that `max.record.bytes` limits.
+pub(super) fn record_bytes(record: &ConsumedRecord) -> usize {
+    let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, bytes::Bytes::len);
+    let headers = record.headers.iter().map(|header| HEADER_OVERHEAD_BYTES + header.key.len() + length(&header.value));
+    length(&record.key) + length(&record.value) + headers.sum::<usize>()
+}
+
+fn digest(parts: &[Option<&[u8]>]) -> Uuid {
+    let mut context = Context::new(&SHA256);
+    for part in parts {
+        context.update(&part.map_or(u32::MAX, |bytes| bytes.len() as u32).to_be_bytes());
+        context.update(part.unwrap_or_default());
+    }
+    Uuid::from_bytes(*context.finish().as_ref().first_chunk().expect("SHA-256 has 32 bytes"))
+}
+
+fn header<'a>(record: &'a ConsumedRecord, name: &str) -> Option<&'a [u8]> {
+    record.headers.iter().rfind(|header| *header.key == *name)?.value.as_deref()
+}
+
+fn text(bytes: &[u8]) -> Option<&str> {
+    std::str::from_utf8(bytes).ok().filter(|text| !text.contains('\0'))
+}
+
+/// The key is omitted, because a captured table's key consists of column values.
+fn describe(
+    record: &ConsumedRecord,
+    config: &SubscriptionConfig,
+    id: Option<&str>,
+    event_type: Option<&str>,
+) -> SpanBuilder {
+    let mut attributes = vec![
+        KeyValue::new(conventions::MESSAGING_SYSTEM, conventions::KAFKA),
+        KeyValue::new(conventions::MESSAGING_OPERATION_NAME, "deliver"),
+        KeyValue::new(conventions::MESSAGING_OPERATION_TYPE, operation_type::PROCESS),
+        KeyValue::new(conventions::MESSAGING_CONSUMER_GROUP_NAME, config.group()),
+        KeyValue::new(conventions::MESSAGING_DESTINATION_NAME, Arc::clone(&record.topic)),
+        KeyValue::new(conventions::MESSAGING_DESTINATION_PARTITION_ID, record.partition.to_string()),
+        KeyValue::new(conventions::MESSAGING_KAFKA_OFFSET, record.offset),
+    ];
+    for (name, value) in [(conventions::MESSAGING_MESSAGE_ID, id), (conventions::PILLION_EVENT_TYPE, event_type)] {
+        let value = value.filter(|value| value.len() <= ATTRIBUTE_BYTES_MAX);
+        attributes.extend(value.map(|value| KeyValue::new(name, value.to_owned())));
+    }
+    let builder = SpanBuilder::from_name(conventions::span_name("deliver", &record.topic));
+    builder.with_kind(SpanKind::Consumer).with_attributes(attributes)
+}

@@ -1,0 +1,131 @@
+//! A subscription's settings.
+
+use std::time::Duration;
+
+use pillion_client::SecurityConfig;
+use pillion_settings::Kind::{List, Text};
+use pillion_settings::{Description, Parser, Setting, Table, choice, exact_boolean, field, number, text};
+use regex_lite::Regex;
+
+use crate::config::{DEFAULT_BOOTSTRAP, OnFailure};
+use crate::postgres::{PostgresUrl, TableName};
+use crate::router::is_topic_name;
+
+/// Leaves room for the longest suffix within PostgreSQL's 63 bytes.
+const TABLE_NAME_BYTES_MAX: usize = 47;
+
+/// The settings of one subscription.
+#[derive(Debug, Clone)]
+pub struct SubscriptionConfig {
+    /// The name of its section.
+    pub name: String,
+    /// The database that receives the events.
+    pub postgres: PostgresUrl,
+    /// The cluster that has the topics.
+    pub bootstrap_servers: Vec<String>,
+    /// TLS and SASL towards that cluster.
+    pub security: SecurityConfig,
+    /// The topics that are subscribed by name.
+    pub topics: Vec<String>,
+    /// A regular expression for the whole names of further topics.
+    pub pattern: Option<String>,
+    /// The table of events.
+    pub table: TableName,
+    /// The number of events in the table at which delivery waits.
+    pub pending_max: u64,
+    pub(super) starts_at_end: bool,
+    pub(super) id_header: Option<String>,
+    pub(super) retention: Duration,
+    pub(super) record_bytes_max: usize,
+    pub(super) on_failure: OnFailure,
+    pub(super) auto_init: bool,
+}
+
+type Row = Setting<SubscriptionConfig>;
+
+#[rustfmt::skip]
+static SETTINGS: Table<SubscriptionConfig> = Table::new(|| vec![
+    Row::new("topics", topics(), "", field!(topics), "the topics to deliver; a missing one is waited for"),
+    Row::new("topics.pattern", text("a regular expression").matching(|it| !it.is_empty() && Regex::new(it).is_ok()).optional(),
+        "", field!(pattern), "the pattern for the whole names of further topics; it matches no name that starts with two underscores"),
+    Row::new("table", table(), "public.received_events", field!(table),
+        "the table that receives the events; its name is the prefix of the other tables and of the functions"),
+    Row::new("auto.offset.reset", choice(&[("earliest", false), ("latest", true)]), "earliest", field!(starts_at_end),
+        "the start in a topic that exists when it is first subscribed; later topics and partitions are read from their start"),
+    Row::new("deduplicate.header", text("a header name, or none").matching(|it| !it.is_empty()).or_none("none"), "id", field!(id_header),
+        "the header with the event's id; a record that repeats the topic, key and id of an earlier one is skipped"),
+    Row::new("deduplicate.retention.ms", number::<u64>(1000..=3_153_600_000_000).duration(1), "604800000", field!(retention),
+        "the time for which delivered events are remembered"),
+    Row::new("max.pending", number(1..=1_000_000_000), "10000", field!(pending_max),
+        "the number of events in the table at which delivery waits for the handlers"),
+    Row::new("max.record.bytes", number(1024..=1 << 26), "2097152", field!(record_bytes_max),
+        "the maximum size of a decompressed record; a larger one stops the subscription"),
+    Row::new("on.failure", choice(&[("stop", OnFailure::Stop), ("pause", OnFailure::Pause)]), "pause", field!(on_failure),
+        "the action after a fatal error: stop exits; pause reports the error and retries the subscription"),
+    Row::new("auto.init", exact_boolean(), "false", field!(auto_init),
+        "whether to create missing tables and functions; default: the top-level value"),
+]);
+
+/// The settings that only a subscription's section has, in the order of the manual.
+pub fn subscription_settings() -> impl Iterator<Item = &'static Description> {
+    SETTINGS.descriptions()
+}
+
+impl SubscriptionConfig {
+    /// The defaults, which have no topic.
+    pub fn new(name: &str, postgres: PostgresUrl) -> Self {
+        SETTINGS.with_defaults(Self {
+            name: name.to_owned(),
+            postgres,
+            bootstrap_servers: vec![DEFAULT_BOOTSTRAP.to_owned()],
+            security: SecurityConfig::default(),
+            topics: Vec::new(),
+            pattern: None,
+            table: TableName { schema: String::new(), name: String::new() },
+            pending_max: 0,
+            starts_at_end: false,
+            id_header: None,
+            retention: Duration::ZERO,
+            record_bytes_max: 0,
+            on_failure: OnFailure::Pause,
+            auto_init: false,
+        })
+    }
+
+    /// Sets one of [`subscription_settings`].
+    ///
+    /// # Errors
+    /// A description of the valid values.
+    pub fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
+        let row = SETTINGS.find(key).ok_or("unknown key")?;
+        row.set(self, value).map(drop).map_err(|_| format!("expected {}", row.reported()))
+    }
+
+    /// The client id, and the consumer group to which the offsets are copied for lag monitoring.
+    pub fn group(&self) -> String {
+        format!("pillion-subscription-{}", self.name)
+    }
+
+    /// One regular expression for all subscribed topics.
+    pub(super) fn selection(&self) -> String {
+        let names = self.topics.iter().map(|name| regex_lite::escape(name));
+        format!("^(?:{})$", names.chain(self.pattern.clone()).collect::<Vec<_>>().join("|"))
+    }
+}
+
+fn topics() -> Parser<Vec<String>> {
+    Parser::new(List, "comma-separated topic names", |list| {
+        let names = list.split(',').map(str::trim).filter(|name| !name.is_empty());
+        let names: std::collections::BTreeSet<_> = names.collect();
+        names.into_iter().map(|name| is_topic_name(name).then(|| name.to_owned())).collect()
+    })
+    .reporting("comma-separated topic names; use topics.pattern for a regular expression")
+}
+
+/// The names appear in function bodies and comments, so they have no character that could end one.
+fn table() -> Parser<TableName> {
+    Parser::new(Text, "[schema.]table of letters, digits, _ and -, with a table name of at most 47 bytes", |text| {
+        let is_plain = text.chars().all(|character| character.is_alphanumeric() || "._-".contains(character));
+        text.parse().ok().filter(|table: &TableName| is_plain && table.name.len() <= TABLE_NAME_BYTES_MAX)
+    })
+}

@@ -1,0 +1,164 @@
+//! A connection to a subscription's database, and the check of its tables.
+//!
+//! Every call is one round trip and one transaction, so it works through a pooler and a frozen process holds no lock.
+
+use std::time::Duration;
+
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use tokio_postgres::Row;
+use tokio_postgres::types::{ToSql, Type};
+
+use super::config::SubscriptionConfig;
+use super::error::Result;
+use super::error::SubscriptionError::{Fatal, Unavailable};
+use super::schema::{self, COMMENT, FUNCTIONS, TABLES};
+use crate::postgres::quoting::literal;
+use crate::postgres::{Control, ControlError, ask};
+
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The server gives up first, so that abandoned statements do not pile up.
+const PRELUDE: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '10s';
+    SET LOCAL statement_timeout = '50s'; SET LOCAL jit = off; SET LOCAL row_security = off;";
+
+/// Runs the statements of [`init_sql`](super::init_sql) in one transaction.
+///
+/// # Errors
+/// If the database is unavailable, has tables of another format, or rejects a statement.
+pub async fn apply(config: &SubscriptionConfig, sql: &str) -> Result<()> {
+    let database = Database::connect(config).await?;
+    database.objects().await?;
+    database.create(sql).await
+}
+
+pub(super) struct Database<'a> {
+    control: Control,
+    pub(super) config: &'a SubscriptionConfig,
+}
+
+/// A table or function that exists.
+#[derive(Deserialize)]
+struct Object {
+    name: String,
+    comment: Option<String>,
+    is_granted: bool,
+}
+
+impl<'a> Database<'a> {
+    /// Connects, and checks the tables and functions. `may_create` creates the missing ones.
+    pub(super) async fn open(config: &'a SubscriptionConfig, may_create: bool) -> Result<Self> {
+        let database = Self::connect(config).await?;
+        let SubscriptionConfig { name, table, .. } = config;
+        let objects = database.objects().await?;
+        let mut expected = TABLES.iter().chain(&FUNCTIONS).map(|suffix| format!("{}{suffix}", table.name));
+        match expected.find(|expected| objects.iter().all(|object| object.name != *expected)) {
+            Some(_) if may_create => database.create(&schema::init_sql(table, None, None)).await?,
+            Some(missing) => {
+                return Err(Fatal(format!(
+                    "{}.{missing} does not exist in database {}. Run `pillion subscription init {name} --apply`, or \
+                     add the SQL that it prints without --apply to your migrations",
+                    table.schema,
+                    config.postgres.database()
+                )));
+            }
+            None => {}
+        }
+        if let Some(denied) = objects.iter().find(|object| !object.is_granted) {
+            let role: String = database.value("SELECT to_json(current_user)").await?;
+            let grants = schema::grants(table, &role, false).join(" ");
+            let object = format!("{}.{}", table.schema, denied.name);
+            return Err(Fatal(format!("role {role} lacks a privilege on {object}. As its owner, run: {grants}")));
+        }
+        let query = format!("SELECT to_json(name) FROM {}", database.name("_owner"));
+        match database.value::<Option<String>>(&query).await? {
+            Some(owner) if owner != *name => Err(Fatal(format!(
+                "{table} belongs to the subscription {owner}. Set another subscription.{name}.table. If you have \
+                 renamed the subscription, run: UPDATE {} SET name = {};",
+                database.name("_owner"),
+                literal(name)
+            ))),
+            _ => Ok(database),
+        }
+    }
+
+    /// The SQL name of the table or function with this suffix.
+    pub(super) fn name(&self, suffix: &str) -> String {
+        schema::object(&self.config.table, suffix)
+    }
+
+    /// Runs statements whose last row has one JSON value. No row counts as null.
+    pub(super) async fn value<T: DeserializeOwned>(&self, statements: &str) -> Result<T> {
+        let rows = bounded(ask(self.control.client(), &format!("{PRELUDE} {statements}"))).await?;
+        let text = rows.last().and_then(|row| row.get(0)).filter(|text| !text.is_empty());
+        serde_json::from_str(text.unwrap_or("null"))
+            .map_err(|error| Fatal(format!("the tables of {} have been altered: {error}", self.config.table)))
+    }
+
+    /// The rows of a query.
+    pub(super) async fn rows<T: DeserializeOwned>(&self, query: &str) -> Result<Vec<T>> {
+        self.value(&format!("SELECT coalesce(json_agg(r), '[]') FROM ({query}) r")).await
+    }
+
+    pub(super) async fn call(&self, query: &str, parameters: &[(&(dyn ToSql + Sync), Type)]) -> Result<Row> {
+        bounded(async { Ok(self.control.client().query_typed_one(query, parameters).await?) }).await
+    }
+
+    async fn connect(config: &'a SubscriptionConfig) -> Result<Self> {
+        let database = Self { control: bounded(Control::connect(&config.postgres)).await?, config };
+        match database.value::<String>("SELECT to_json(current_setting('server_encoding'))").await?.as_str() {
+            "UTF8" => Ok(database),
+            other => Err(Fatal(format!(
+                "database {} has the encoding {other}, which cannot store every event; use a database with UTF8",
+                config.postgres.database()
+            ))),
+        }
+    }
+
+    async fn create(&self, sql: &str) -> Result<()> {
+        let statements = format!("SELECT pg_advisory_xact_lock(hashtext('pillion subscription')); {sql}");
+        self.value(&statements).await.map_err(|error| match error {
+            Fatal(reason) => Fatal(format!(
+                "cannot create {}: {reason}. Use a role that may create tables there, and a name that no other table has",
+                self.config.table
+            )),
+            other => other,
+        })
+    }
+
+    /// Refuses another format. A missing comment is accepted, because some schema dumps omit comments.
+    async fn objects(&self) -> Result<Vec<Object>> {
+        let table = &self.config.table;
+        let names = |suffixes: &[&str]| {
+            suffixes.iter().map(|suffix| literal(&format!("{}{suffix}", table.name))).collect::<Vec<_>>().join(", ")
+        };
+        let query = format!(
+            "SELECT name, comment, is_granted AND has_schema_privilege(n.oid, 'USAGE') AS is_granted FROM (
+                SELECT relname AS name, relnamespace AS namespace, obj_description(oid, 'pg_class') AS comment,
+                    (SELECT bool_and(has_table_privilege(oid, p)) FROM unnest('{{select,insert,update,delete}}'::text[]) p)
+                    AS is_granted
+                FROM pg_class WHERE relname IN ({})
+                UNION ALL
+                SELECT proname, pronamespace, NULL, proname NOT LIKE '%deliver' OR has_function_privilege(oid, 'EXECUTE')
+                FROM pg_proc WHERE proname IN ({})
+            ) o JOIN pg_namespace n ON n.oid = namespace WHERE nspname = {}",
+            names(&TABLES),
+            names(&FUNCTIONS),
+            literal(&table.schema)
+        );
+        let objects: Vec<Object> = self.rows(&query).await?;
+        let mut comments = objects.iter().filter_map(|object| object.comment.as_deref());
+        match comments.find(|comment| comment.starts_with("pillion: ") && *comment != COMMENT) {
+            Some(other) => Err(Fatal(format!(
+                "{table} is marked as \"{other}\", but this version needs \"{COMMENT}\"; upgrade pillion, or use another table"
+            ))),
+            None => Ok(objects),
+        }
+    }
+}
+
+async fn bounded<T>(request: impl Future<Output = Result<T, ControlError>>) -> Result<T> {
+    match tokio::time::timeout(RESPONSE_TIMEOUT, request).await {
+        Ok(response) => Ok(response?),
+        Err(_) => Err(Unavailable(format!("PostgreSQL has not responded for {} s", RESPONSE_TIMEOUT.as_secs()))),
+    }
+}

@@ -1,0 +1,221 @@
+//! Reads the partitions from their stored positions, and writes each poll's records in one statement.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use pillion_client::batches::{RecordsError, StreamError};
+use pillion_client::internal::{has_changed_source, is_start_occupied, positions};
+use pillion_client::{
+    Assignment, Client, ClientError, ConsumedRecord, Consumer, ConsumerConfig, ConsumerLimits, IsolationLevel, Offset,
+};
+use pillion_trace_context::telemetry::{self, RecordTracer};
+use pillion_trace_context::{causes, conventions};
+
+use super::batch::{Batch, HEADER_OVERHEAD_BYTES, record_bytes, record_hash};
+use super::config::SubscriptionConfig;
+use super::error::{Result, SubscriptionError};
+use super::position::{Log, Position, Start};
+use super::store::Store;
+
+const BATCH_RECORDS_MAX: u64 = 1000;
+const BATCH_BYTES: i32 = 512 << 10;
+const POLL_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// After an error it must be dropped, because its positions may differ from the stored ones.
+pub(super) struct Delivery<'a> {
+    config: &'a SubscriptionConfig,
+    store: Store<'a>,
+    consumer: Consumer,
+    tracer: Option<RecordTracer>,
+    /// Sorted by topic and index, as in the consumer.
+    partitions: Vec<Partition>,
+}
+
+struct Partition {
+    log: Log,
+    position: Position,
+    /// Whether the next record must be the last delivered one.
+    is_unverified: bool,
+}
+
+/// The outcome of one poll.
+#[derive(Default)]
+pub(super) struct Counts {
+    pub(super) delivered: u64,
+    pub(super) duplicates: u64,
+}
+
+impl<'a> Delivery<'a> {
+    pub(super) async fn start(
+        config: &'a SubscriptionConfig,
+        store: Store<'a>,
+        client: &Client,
+        stored: Vec<(Log, Position)>,
+    ) -> Result<Self> {
+        let mut consumer = client.consumer(ConsumerConfig {
+            fetch_max_bytes: BATCH_BYTES,
+            max_partition_fetch_bytes: BATCH_BYTES,
+            max_poll_records: BATCH_RECORDS_MAX.min(config.pending_max) as usize,
+            isolation_level: IsolationLevel::ReadCommitted,
+            ..ConsumerConfig::default()
+        });
+        let mut limits = ConsumerLimits::default();
+        limits.poll_bytes = BATCH_BYTES as usize;
+        limits.field_bytes = config.record_bytes_max;
+        limits.decoder_bytes = config.record_bytes_max.max(2 << 20) * 5;
+        limits.headers = Some(config.record_bytes_max / HEADER_OVERHEAD_BYTES);
+        consumer.set_limits(limits);
+        let assignment =
+            |log: &Log| Assignment { topic: log.topic.clone(), partition: log.partition, start: Offset::Earliest };
+        consumer.assign(stored.iter().map(|(log, _)| assignment(log)).collect()).await?;
+        let partitions = stored.into_iter().map(|(log, position)| Partition { log, position, is_unverified: true });
+        let tracer = telemetry::record_tracer_provider().map(|it| it.tracer(conventions::scope("pillion-cdc")));
+        let mut delivery = Self { config, store, consumer, tracer, partitions: partitions.collect() };
+        for index in 0..delivery.partitions.len() {
+            delivery.seek(index).await?;
+        }
+        Ok(delivery)
+    }
+
+    /// Waits briefly for records, and delivers them.
+    pub(super) async fn poll(&mut self) -> Result<Counts> {
+        let polled = self.consumer.poll(POLL_TIMEOUT).await;
+        if has_changed_source(&self.consumer) {
+            return Err(SubscriptionError::Changed);
+        }
+        let records = polled.map_err(|error| self.explain(error))?;
+        let mut records = self.verify(&records).await?;
+        let oversized = records.iter().position(|(_, record)| record_bytes(record) > self.config.record_bytes_max);
+        let rest = records.split_off(oversized.unwrap_or(records.len()));
+        let counts = if records.is_empty() { Counts::default() } else { self.write(&records, rest.is_empty()).await? };
+        match rest.first() {
+            Some((_, record)) => {
+                let cause = format!("has {} bytes", record_bytes(record));
+                Err(self.unreadable((&record.topic, record.partition, record.offset), &cause, true))
+            }
+            None => Ok(counts),
+        }
+    }
+
+    /// Stores the positions that only markers or aborted records have advanced, and returns all positions.
+    pub(super) async fn flush(&mut self) -> Result<impl Iterator<Item = &Position>> {
+        let mut moved = Vec::new();
+        for (partition, offset) in self.partitions.iter_mut().zip(positions(&self.consumer)) {
+            if let Some(offset) = offset.filter(|offset| *offset > partition.position.next_offset) {
+                partition.position.next_offset = offset;
+                moved.push(&partition.position);
+            }
+        }
+        match moved.is_empty() {
+            true => self.store.check_token().await?,
+            false => drop(self.store.deliver(Batch::default(), &moved).await?),
+        }
+        Ok(self.partitions.iter().map(|partition| &partition.position))
+    }
+
+    /// Returns the new records with their partitions' indexes, and rewinds the partitions that do not match.
+    async fn verify<'r>(&mut self, records: &'r [ConsumedRecord]) -> Result<Vec<(usize, &'r ConsumedRecord)>> {
+        let mut accepted = Vec::with_capacity(records.len());
+        let mut replaced = Vec::new();
+        for record in records {
+            let place = (&*record.topic, record.partition);
+            let found = self.partitions.binary_search_by_key(&place, |it| (&it.log.topic, it.log.partition));
+            let index = found.map_err(|_| SubscriptionError::Changed)?;
+            let Partition { position, is_unverified, .. } = &mut self.partitions[index];
+            if !*is_unverified {
+                accepted.push((index, record));
+            } else if record.offset == position.last_offset {
+                *is_unverified = position.last_hash != Some(record_hash(record).to_string());
+                replaced.extend(is_unverified.then_some(index));
+            }
+        }
+        let offsets = self.partitions.iter().zip(positions(&self.consumer)).enumerate();
+        let passed = offsets.filter(|(_, (it, offset))| it.is_unverified && *offset > Some(it.position.last_offset));
+        for index in passed.map(|(index, _)| index).collect::<Vec<_>>() {
+            let log = &self.partitions[index].log;
+            let is_rewritten =
+                replaced.contains(&index) || is_start_occupied(&self.consumer, &log.topic, log.partition);
+            self.rewind(index, is_rewritten).await?;
+            self.seek(index).await?;
+        }
+        Ok(accepted)
+    }
+
+    /// If these are all the records of the poll (`is_whole`), the positions also pass the markers that follow them.
+    async fn write(&mut self, records: &[(usize, &ConsumedRecord)], is_whole: bool) -> Result<Counts> {
+        let (mut batch, mut last_records) = (Batch::default(), BTreeMap::new());
+        for &(index, record) in records {
+            batch.push(record, self.config, self.tracer.as_ref());
+            last_records.insert(index, record);
+        }
+        for (&index, record) in &last_records {
+            let position = &mut self.partitions[index].position;
+            let read_to = self.consumer.position(&record.topic, record.partition).filter(|_| is_whole);
+            position.next_offset = read_to.unwrap_or(record.offset + 1);
+            position.last_offset = record.offset;
+            position.last_hash = Some(record_hash(record).to_string());
+        }
+        let moved: Vec<_> = last_records.keys().map(|index| &self.partitions[*index].position).collect();
+        let delivered = self.store.deliver(batch, &moved).await? as u64;
+        Ok(Counts { delivered, duplicates: records.len() as u64 - delivered })
+    }
+
+    /// Each rewind uses up a checkpoint or marks the position as diverged, so the loop ends.
+    async fn seek(&mut self, index: usize) -> Result<()> {
+        loop {
+            let Partition { log, position, is_unverified } = &mut self.partitions[index];
+            let start = position.start(log, &self.config.name)?;
+            *is_unverified = start == Start::Verify;
+            let offset = match start {
+                Start::At(offset) => offset,
+                Start::Verify => position.last_offset,
+                Start::Rewind => {
+                    self.rewind(index, true).await?;
+                    continue;
+                }
+            };
+            return Ok(self.consumer.seek(&log.topic, log.partition, Offset::At(offset))?);
+        }
+    }
+
+    async fn rewind(&mut self, index: usize, is_rewritten: bool) -> Result<()> {
+        let Partition { log, position, .. } = &mut self.partitions[index];
+        let offset = position.last_offset;
+        *position = position.rewound(self.store.checkpoint_before(position).await?, log, is_rewritten);
+        self.store.replace(std::slice::from_ref(position)).await?;
+        if is_rewritten && !position.diverged {
+            let (topic, partition, from) = (&log.topic, log.partition, position.next_offset);
+            let message = "the log has lost a delivered record, so it is read again; delivered events are skipped";
+            tracing::warn!(topic, partition, offset, from, "{message}");
+        }
+        Ok(())
+    }
+
+    fn explain(&self, error: ClientError) -> SubscriptionError {
+        let ClientError::Records { topic, partition, offset, source } = &error else { return error.into() };
+        let may_be_too_large = match &**source {
+            RecordsError::Compression(error) => error.get_ref().is_some_and(|error| error.is::<StreamError>()),
+            other => matches!(other, RecordsError::TooLarge(_) | RecordsError::MalformedRecord { .. }),
+        };
+        let cause = format!("cannot be read: {}", causes::text(&**source));
+        self.unreadable((topic, *partition, *offset), &cause, may_be_too_large)
+    }
+
+    fn unreadable(
+        &self,
+        (topic, partition, offset): (&str, i32, i64),
+        cause: &str,
+        is_size: bool,
+    ) -> SubscriptionError {
+        let SubscriptionConfig { name, record_bytes_max, .. } = self.config;
+        let fix = match is_size {
+            true => format!("Raise subscription.{name}.max.record.bytes, which is {record_bytes_max}"),
+            false => "Repair the log".to_owned(),
+        };
+        SubscriptionError::Fatal(format!(
+            "the record at offset {offset} of {topic}-{partition} {cause}. {fix}, or skip the record with `pillion \
+             subscription reset {name} --topic {topic}:{partition} --to {} --execute`",
+            offset + 1
+        ))
+    }
+}

@@ -1,0 +1,76 @@
+//! Measures the queue and deletes expired ids. It has its own connection, so it never delays a delivery, and it keeps
+//! running while the subscription is paused.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::config::SubscriptionConfig;
+use super::database::Database;
+use super::error::Result;
+use super::queue::Queue;
+use super::status::{SubscriptionState, SubscriptionStatus};
+use crate::postgres::quoting::literal;
+
+const INTERVAL: Duration = Duration::from_secs(2);
+const INTERVAL_MAX: Duration = Duration::from_secs(30);
+const REMINDER_INTERVAL: Duration = Duration::from_secs(600);
+const FAILING_EVENTS_MAX: u32 = 20;
+const PRUNED_ROWS_MAX: u64 = 5000;
+
+pub(super) async fn run(config: &SubscriptionConfig, status: &SubscriptionStatus) -> Infallible {
+    loop {
+        let Err(error) = maintain(config, status).await;
+        // The session reports the same causes.
+        tracing::debug!(%error, "the subscription's tables cannot be maintained");
+        status.update(|status| status.queue = None);
+        sleep(INTERVAL).await;
+    }
+}
+
+async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> Result<Infallible> {
+    let database = Database::open(config, false).await?;
+    let mut next_warning = Instant::now();
+    loop {
+        let started = Instant::now();
+        let queue = Queue::read(&database, FAILING_EVENTS_MAX).await?;
+        // A large table is read less often.
+        let next = started + (started.elapsed() * 50).clamp(INTERVAL, INTERVAL_MAX);
+        let is_stuck = queue.failing > 0 || queue.oldest.as_ref().is_some_and(|event| event.age_ms > 60_000);
+        if queue.pending >= config.pending_max && is_stuck && started >= next_warning {
+            let (pending, cause) = (queue.pending, queue.blocker());
+            tracing::warn!(pending, cause, "the table has reached max.pending, so delivery waits for the handlers");
+            next_warning = started + REMINDER_INTERVAL;
+        }
+        let (state, error) = status.update(|status| {
+            status.queue = Some(queue);
+            (status.state, status.error.clone())
+        });
+        if matches!(state, SubscriptionState::Paused | SubscriptionState::Delivering | SubscriptionState::Full) {
+            // Doctor and `subscription status` read the reason for a pause here.
+            let (owner, error) = (database.name("_owner"), error.as_deref().map_or("NULL".to_owned(), literal));
+            database
+                .value::<()>(&format!("UPDATE {owner} SET error = {error} WHERE error IS DISTINCT FROM {error}"))
+                .await?;
+        }
+        // A subscription that is held up may have duplicates in its backlog.
+        if state == SubscriptionState::Delivering || state == SubscriptionState::Full && !is_stuck {
+            for suffix in ["_checkpoints", "_ids"] {
+                while prune(&database, suffix).await? == PRUNED_ROWS_MAX && Instant::now() < next {}
+            }
+        }
+        tokio::time::sleep_until(next).await;
+    }
+}
+
+async fn prune(database: &Database<'_>, suffix: &str) -> Result<u64> {
+    let (table, seconds) = (database.name(suffix), database.config.retention.as_secs_f64());
+    let statement = format!(
+        "WITH pruned AS (DELETE FROM {table} WHERE ctid = ANY (ARRAY(
+            SELECT ctid FROM {table} WHERE stored_at < now() - make_interval(secs => {seconds})
+            ORDER BY stored_at LIMIT {PRUNED_ROWS_MAX} FOR UPDATE SKIP LOCKED)) RETURNING 1)
+         SELECT count(*) FROM pruned"
+    );
+    database.value(&statement).await
+}

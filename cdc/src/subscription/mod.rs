@@ -1,0 +1,29 @@
+//! Subscriptions: a topic's records are inserted into a PostgreSQL table, in one transaction with their offsets.
+//!
+//! Offsets, remembered ids, waiting events and the handlers' changes are all in one database, so whatever a crash or a
+//! failover loses, it loses together. `schema.sql` has the tables and the handlers' functions.
+
+mod batch;
+mod config;
+mod database;
+mod delivery;
+mod error;
+mod maintenance;
+mod offsets;
+mod position;
+mod queue;
+mod schema;
+mod session;
+mod status;
+mod store;
+mod supervisor;
+mod topics;
+
+pub use config::{SubscriptionConfig, subscription_settings};
+pub use database::apply;
+pub use error::SubscriptionError;
+pub use offsets::{Offsets, PartitionOffsets, ResetMode, offsets, reset};
+pub use queue::{Affected, Queue, QueuedEvent, Selection, discard, queue, retry};
+pub use schema::init_sql;
+pub use status::{SubscriptionSnapshot, SubscriptionState, SubscriptionStatus};
+pub use supervisor::run;

@@ -1,0 +1,120 @@
+//! Compares the stored offsets with the cluster, and resets them. The subscription may be running meanwhile.
+
+use pillion_client::internal::lag::PartitionLag;
+use pillion_client::internal::reset::{self, Planned, Target};
+use pillion_client::{Admin, IsolationLevel};
+use serde::Serialize;
+
+use super::config::SubscriptionConfig;
+use super::database::Database;
+use super::error::Result;
+use super::position::Position;
+use super::store::{self, Store};
+use super::topics::{self, Topics};
+
+/// A subscription's place in its topics.
+#[derive(Debug, Default)]
+pub struct Offsets {
+    /// The subscribed partitions that exist.
+    pub partitions: Vec<PartitionOffsets>,
+    /// The named topics that do not exist.
+    pub missing_topics: Vec<String>,
+    /// The reasons why it cannot deliver, each with its fix.
+    pub problems: Vec<String>,
+}
+
+/// A subscription's place in one partition.
+#[derive(Debug, Serialize)]
+pub struct PartitionOffsets {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: i32,
+    /// The next offset to deliver; `None` until the subscription has started on this partition.
+    pub offset: Option<i64>,
+    /// The number of offsets up to the high watermark, which includes transaction markers.
+    pub lag: i64,
+}
+
+/// Reads the offsets, and applies the checks of a start to them.
+///
+/// # Errors
+/// If the database, its tables or the cluster cannot be used.
+pub async fn offsets(config: &SubscriptionConfig) -> Result<Offsets> {
+    let database = Database::open(config, false).await?;
+    let admin = topics::connect(config).await?.admin();
+    let topics = list_topics(&admin, &database).await?;
+    let logs = topics.logs(&admin).await?;
+    let positions = store::positions(&database).await?;
+    let mut offsets = Offsets { missing_topics: topics.missing(config), ..Offsets::default() };
+    for log in logs {
+        let position = positions.get(&(log.topic.clone(), log.partition));
+        offsets.problems.extend(position.and_then(|it| it.start(&log, &config.name).err()).map(|it| it.to_string()));
+        let offset = position.map(|position| position.next_offset);
+        let lag = (log.end - offset.unwrap_or(log.start)).max(0);
+        offsets.partitions.push(PartitionOffsets { topic: log.topic, partition: log.partition, offset, lag });
+    }
+    offsets.problems.dedup();
+    if offsets.problems.is_empty() {
+        let pause: Option<String> =
+            database.value(&format!("SELECT to_json(error) FROM {}", database.name("_owner"))).await?;
+        offsets.problems.extend(pause.map(|reason| format!("its last run was paused: {reason}")));
+    }
+    Ok(offsets)
+}
+
+/// The effect of a [`reset()`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ResetMode {
+    /// Nothing is changed.
+    Preview,
+    /// The offsets move, and remembered events are skipped.
+    Move,
+    /// The offsets move, and the remembered events of all topics are forgotten.
+    MoveAndForget,
+}
+
+/// Moves the offsets of the subscribed partitions that `is_selected` accepts.
+///
+/// # Errors
+/// As [`offsets`].
+pub async fn reset(
+    config: &SubscriptionConfig,
+    is_selected: &dyn Fn(&str, i32) -> bool,
+    target: Target,
+    mode: ResetMode,
+) -> Result<Vec<Planned>> {
+    let database = Database::open(config, false).await?;
+    let admin = topics::connect(config).await?.admin();
+    let mut logs = list_topics(&admin, &database).await?.logs(&admin).await?;
+    logs.retain(|log| is_selected(&log.topic, log.partition));
+    let positions = store::positions(&database).await?;
+    let stored = logs.iter().map(|log| {
+        let position = positions.get(&(log.topic.clone(), log.partition)).filter(|it| !it.is_of_other_topic(log));
+        let committed = position.map(|position| position.next_offset);
+        PartitionLag { topic: log.topic.clone(), partition: log.partition, committed, ..PartitionLag::default() }
+    });
+    let stored: Vec<_> = stored.collect();
+    let (mut plans, mut moved) = (Vec::new(), Vec::new());
+    for logs in logs.chunk_by(|one, other| one.topic == other.topic) {
+        let planned = reset::plan(&admin, &logs[0].topic, target, IsolationLevel::ReadCommitted, &stored).await?;
+        for log in logs {
+            let Some(Some(plan)) = planned.get(log.partition as usize) else { continue };
+            moved.push(Position::at(log, plan.offset));
+            plans.push(plan.clone());
+        }
+    }
+    if mode != ResetMode::Preview && !moved.is_empty() {
+        Store::open(&database).await?.0.reset(&moved, mode == ResetMode::MoveAndForget).await?;
+    }
+    Ok(plans)
+}
+
+/// A command without the configuration uses the topics of the subscription's last start.
+async fn list_topics(admin: &Admin, database: &Database<'_>) -> Result<Topics> {
+    let mut config = database.config.clone();
+    if config.topics.is_empty() && config.pattern.is_none() {
+        config.pattern = database.value(&format!("SELECT to_json(topics) FROM {}", database.name("_owner"))).await?;
+    }
+    Topics::list(admin, &config).await
+}

@@ -1,0 +1,118 @@
+//! A partition's stored position, and the decision where to continue. Pure.
+//!
+//! An offset alone does not identify a record: a restore, an unclean election or a crash without syncs makes a log reuse
+//! offsets. So reading starts at the last delivered record, whose hash must still match. If it does not, the position
+//! steps back through its checkpoints until one matches, and the remembered ids filter what is read twice.
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::error::{Result, SubscriptionError};
+
+/// A row of the offsets table.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Position {
+    pub(super) topic: String,
+    pub(super) partition: i32,
+    pub(super) topic_id: String,
+    /// Only markers and aborted records lie between `last_offset` and this offset.
+    pub(super) next_offset: i64,
+    /// The offset of the last delivered record, or the one before the start.
+    pub(super) last_offset: i64,
+    /// `None` until a record has been delivered.
+    pub(super) last_hash: Option<String>,
+    /// Whether no checkpoint matched. It is stored because the evidence disappears as the log grows.
+    pub(super) diverged: bool,
+}
+
+/// An earlier position, all of whose later records are still remembered.
+#[derive(Debug, Deserialize)]
+pub(super) struct Checkpoint {
+    last_offset: i64,
+    last_hash: Option<String>,
+}
+
+/// A partition as the cluster has it.
+#[derive(Debug, Clone)]
+pub(super) struct Log {
+    pub(super) topic: String,
+    pub(super) partition: i32,
+    pub(super) topic_id: Uuid,
+    pub(super) start: i64,
+    /// The high watermark.
+    pub(super) end: i64,
+}
+
+/// The way to continue from a position.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Start {
+    /// Deliver from this offset.
+    At(i64),
+    /// Read the last delivered record first, and compare its hash.
+    Verify,
+    /// The log ends before the position.
+    Rewind,
+}
+
+impl Position {
+    /// A position from which the record at `offset` is the first to be delivered.
+    pub(super) fn at(log: &Log, offset: i64) -> Self {
+        Self {
+            topic: log.topic.clone(),
+            partition: log.partition,
+            topic_id: log.topic_id.to_string(),
+            next_offset: offset,
+            last_offset: offset - 1,
+            last_hash: None,
+            diverged: false,
+        }
+    }
+
+    /// Fails if events may be missing, which only an operator can accept.
+    pub(super) fn start(&self, log: &Log, subscription: &str) -> Result<Start> {
+        let Self { topic, partition, next_offset, .. } = self;
+        let stop = |cause: String, place: &str| {
+            Err(SubscriptionError::Fatal(format!(
+                "{cause}. To continue with the records that exist, run `pillion subscription reset {subscription} \
+                 --topic {place} --to start --execute`. `pillion outbox republish` publishes missing outbox events again"
+            )))
+        };
+        let place = format!("{topic}:{partition}");
+        if self.is_of_other_topic(log) {
+            return stop(format!("topic {topic} was deleted and recreated, so undelivered events may be lost"), topic);
+        }
+        if self.diverged {
+            let cause = "was restored or truncated to a point before the subscription's oldest checkpoint, so events \
+                         that it does not remember may be delivered again";
+            return stop(format!("{topic}-{partition} {cause}"), &place);
+        }
+        if *next_offset < log.start {
+            let gap = format!("offsets {next_offset} to {} of {topic}-{partition}", log.start - 1);
+            return stop(format!("{gap} were deleted, probably by retention, before they were delivered"), &place);
+        }
+        Ok(match self.last_hash {
+            _ if self.last_offset >= log.end => Start::Rewind,
+            Some(_) if self.last_offset >= log.start => Start::Verify,
+            _ => Start::At(log.start.max(self.last_offset + 1)),
+        })
+    }
+
+    /// The position to try after this one has not matched. Unless the log `is_rewritten`, the last delivered record is
+    /// only absent, as it is after compaction.
+    pub(super) fn rewound(&self, checkpoint: Option<Checkpoint>, log: &Log, is_rewritten: bool) -> Self {
+        match checkpoint {
+            Some(Checkpoint { last_offset, .. }) if last_offset < log.start => Self::at(log, log.start),
+            Some(Checkpoint { last_offset, last_hash }) if last_hash.is_some() || !is_rewritten => {
+                Self { last_hash, ..Self::at(log, last_offset + 1) }
+            }
+            _ if is_rewritten => Self { diverged: true, ..self.clone() },
+            _ => Self { last_hash: None, ..self.clone() },
+        }
+    }
+
+    /// Clusters before Kafka 2.8 have no topic ids.
+    pub(super) fn is_of_other_topic(&self, log: &Log) -> bool {
+        let stored: Uuid = self.topic_id.parse().unwrap_or_default();
+        stored != log.topic_id && !stored.is_nil() && !log.topic_id.is_nil()
+    }
+}

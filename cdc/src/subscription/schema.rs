@@ -1,0 +1,56 @@
+//! The SQL that creates a subscription's tables and functions, and their names.
+
+use crate::postgres::TableName;
+use crate::postgres::quoting::{identifier, literal};
+
+/// The comment of each table. It has the format version, and keeps connectors from capturing the table.
+pub(super) const COMMENT: &str = "pillion: subscription, format 1";
+/// The suffixes of the tables' names.
+pub(super) const TABLES: [&str; 5] = ["", "_owner", "_offsets", "_checkpoints", "_ids"];
+/// The suffixes of the functions' names.
+pub(super) const FUNCTIONS: [&str; 3] = ["_take", "_fail", "_deliver"];
+
+/// Statements that can run in one transaction, and again. The grants for a role that is not given are comments.
+pub fn init_sql(table: &TableName, role: Option<&str>, worker_role: Option<&str>) -> String {
+    let mut sql = include_str!("schema.sql").replace("{comment}", &literal(COMMENT));
+    sql = sql.replace("{channel}", &literal(&table.name));
+    for suffix in TABLES.into_iter().chain(FUNCTIONS) {
+        sql = sql.replace(&format!("{{table{suffix}}}"), &object(table, suffix));
+    }
+    for suffix in ["_lane", "_retry", "_checkpoints_age", "_ids_age"] {
+        sql = sql.replace(&format!("{{index{suffix}}}"), &identifier(&format!("{}{suffix}", table.name)));
+    }
+    if table.schema != "public" {
+        // IF NOT EXISTS would need the privilege to create schemas even if this one exists.
+        let schema = identifier(&table.schema);
+        let is_missing = format!("to_regnamespace({}) IS NULL", literal(&schema));
+        sql = format!("DO $$ BEGIN IF {is_missing} THEN CREATE SCHEMA {schema}; END IF; END $$;\n\n{sql}");
+    }
+    for (role, example, is_worker) in [(role, "pillion", false), (worker_role, "worker", true)] {
+        sql.push('\n');
+        for statement in grants(table, role.unwrap_or(example), is_worker) {
+            sql.push_str(&format!("{}{statement}\n", if role.is_some() { "" } else { "-- " }));
+        }
+    }
+    sql
+}
+
+/// The quoted and qualified name of the table or function with this suffix.
+pub(super) fn object(table: &TableName, suffix: &str) -> String {
+    format!("{}.{}", identifier(&table.schema), identifier(&format!("{}{suffix}", table.name)))
+}
+
+/// The privileges of pillion's role, or of the workers'.
+pub(super) fn grants(table: &TableName, role: &str, is_worker: bool) -> [String; 3] {
+    let (privileges, tables, functions) = match is_worker {
+        true => ("SELECT, UPDATE, DELETE", &TABLES[..1], &FUNCTIONS[..2]),
+        false => ("SELECT, INSERT, UPDATE, DELETE, TRUNCATE", &TABLES[..], &FUNCTIONS[2..]),
+    };
+    let list = |suffixes: &[&str]| suffixes.iter().map(|suffix| object(table, suffix)).collect::<Vec<_>>().join(", ");
+    let role = identifier(role);
+    [
+        format!("GRANT USAGE ON SCHEMA {} TO {role};", identifier(&table.schema)),
+        format!("GRANT {privileges} ON {} TO {role};", list(tables)),
+        format!("GRANT EXECUTE ON FUNCTION {} TO {role};", list(functions)),
+    ]
+}

@@ -1,0 +1,160 @@
+-- The events that are waiting for a handler.
+CREATE TABLE IF NOT EXISTS {table} (
+    seq                bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
+    id                 text,
+    type               text,
+    key                text,
+    payload            text,
+    encoding           text NOT NULL DEFAULT 'utf8',
+    headers            jsonb NOT NULL DEFAULT '[]',
+    tracingspancontext text,
+    topic              text NOT NULL,
+    partition          integer NOT NULL,
+    record_offset      bigint NOT NULL,
+    record_time        timestamptz,
+    received_at        timestamptz NOT NULL DEFAULT now(),
+    lane               bigint,
+    attempts           integer NOT NULL DEFAULT 0,
+    retry_at           timestamptz,
+    error              text
+) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000, vacuum_truncate = false);
+CREATE INDEX IF NOT EXISTS {index_lane} ON {table} (lane, seq) WHERE lane IS NOT NULL;
+CREATE INDEX IF NOT EXISTS {index_retry} ON {table} (retry_at) WHERE retry_at IS NOT NULL;
+
+-- The subscription that owns these tables. Each of its writes replaces the token, which fences a second process.
+CREATE TABLE IF NOT EXISTS {table_owner} (
+    only_row boolean PRIMARY KEY DEFAULT true CHECK (only_row),
+    name     text NOT NULL,
+    topics   text,
+    token    bigint NOT NULL,
+    error    text
+);
+
+-- Each partition's position, with a hash of the last delivered record, which reveals a log that was rewritten.
+CREATE TABLE IF NOT EXISTS {table_offsets} (
+    topic       text,
+    partition   integer,
+    topic_id    uuid NOT NULL,
+    next_offset bigint NOT NULL,
+    last_offset bigint NOT NULL,
+    last_hash   uuid,
+    diverged    boolean NOT NULL DEFAULT false,
+    PRIMARY KEY (topic, partition)
+) WITH (fillfactor = 50);
+
+-- Earlier positions, one per hour, from which a rewritten log is read again.
+CREATE TABLE IF NOT EXISTS {table_checkpoints} (
+    topic       text,
+    partition   integer,
+    hour        timestamptz,
+    last_offset bigint NOT NULL,
+    last_hash   uuid,
+    stored_at   timestamptz NOT NULL DEFAULT now(),
+    PRIMARY KEY (topic, partition, hour)
+);
+CREATE INDEX IF NOT EXISTS {index_checkpoints_age} ON {table_checkpoints} (stored_at);
+
+-- The hashes of the events that have been delivered.
+CREATE TABLE IF NOT EXISTS {table_ids} (
+    hash      uuid PRIMARY KEY,
+    stored_at timestamptz NOT NULL DEFAULT now()
+);
+CREATE INDEX IF NOT EXISTS {index_ids_age} ON {table_ids} (stored_at);
+
+COMMENT ON TABLE {table} IS {comment};
+COMMENT ON TABLE {table_owner} IS {comment};
+COMMENT ON TABLE {table_offsets} IS {comment};
+COMMENT ON TABLE {table_checkpoints} IS {comment};
+COMMENT ON TABLE {table_ids} IS {comment};
+
+-- Deletes and returns the oldest events that are first in their key's order. A rollback returns them to the queue.
+-- A queue's statistics are always stale, so the settings keep the plan on the indexes.
+CREATE OR REPLACE FUNCTION {table_take}(max_events integer DEFAULT 1) RETURNS SETOF {table}
+LANGUAGE plpgsql STRICT
+SET enable_seqscan = off SET enable_bitmapscan = off SET enable_sort = off SET jit = off
+SET plan_cache_mode = force_generic_plan
+AS $pillion$
+DECLARE
+    taken bigint;
+BEGIN
+    FOR taken IN
+        SELECT e.seq FROM {table} e
+        WHERE (e.retry_at IS NULL OR e.retry_at <= statement_timestamp())
+          AND CASE
+              WHEN e.lane IS NULL THEN true
+              -- This skips a failing key's backlog without an index lookup for each row.
+              WHEN e.lane IN (SELECT f.lane FROM {table} f WHERE f.retry_at > statement_timestamp()) THEN false
+              -- Another worker's event stays visible until its transaction commits.
+              ELSE e.seq = (SELECT p.seq FROM {table} p WHERE p.lane >= e.lane ORDER BY p.lane, p.seq LIMIT 1)
+          END
+        ORDER BY e.seq LIMIT max_events FOR UPDATE OF e SKIP LOCKED
+    LOOP
+        RETURN QUERY DELETE FROM {table} e WHERE e.seq = taken RETURNING e.*;
+    END LOOP;
+    IF taken IS NOT NULL THEN
+        PERFORM set_config('pillion.has_taken', 'on', true);
+    END IF;
+END
+$pillion$;
+
+-- Records a failure after the handler's rollback, and delays the event's key. Returns false if the event is gone.
+CREATE OR REPLACE FUNCTION {table_fail}(event_seq bigint, reason text) RETURNS boolean
+LANGUAGE plpgsql AS $pillion$
+BEGIN
+    UPDATE {table} e
+    SET attempts = e.attempts + 1, error = left(reason, 2000),
+        retry_at = clock_timestamp() + make_interval(secs => least(2 ^ least(e.attempts, 9), 300))
+    WHERE e.seq = event_seq;
+    IF NOT FOUND AND current_setting('pillion.has_taken', true) = 'on' THEN
+        RAISE 'this transaction has taken event %, and committing it would lose the event', event_seq
+            USING HINT = 'Roll back first, and then record the failure.';
+    END IF;
+    RETURN FOUND;
+END
+$pillion$;
+
+-- For pillion only: stores a batch with its positions. Returns the indexes of the events that were delivered before,
+-- or null if the token has changed.
+CREATE OR REPLACE FUNCTION {table_deliver}(
+    old_token bigint, new_token bigint, positions jsonb, hashes uuid[], ids text[], types text[], keys text[],
+    payloads text[], encodings text[], header_lists text[], contexts text[], topic_names text[], partitions integer[],
+    offsets bigint[], times timestamptz[], lanes bigint[]
+) RETURNS bigint[]
+LANGUAGE plpgsql SET lock_timeout = '10s' SET jit = off SET plan_cache_mode = force_generic_plan AS $pillion$
+DECLARE
+    moved {table_offsets};
+    duplicates bigint[];
+BEGIN
+    -- A crash loses the events together with their offsets, and a handler's commit flushes both.
+    PERFORM set_config('synchronous_commit', 'off', true);
+    UPDATE {table_owner} SET token = new_token WHERE token = old_token;
+    IF NOT FOUND THEN
+        RETURN NULL;
+    END IF;
+    FOR moved IN SELECT * FROM jsonb_populate_recordset(NULL::{table_offsets}, positions) LOOP
+        INSERT INTO {table_checkpoints} (topic, partition, hour, last_offset, last_hash)
+        SELECT topic, partition, CASE WHEN last_hash IS NULL THEN '-infinity' ELSE date_trunc('hour', now()) END,
+            last_offset, last_hash
+        FROM {table_offsets} WHERE topic = moved.topic AND partition = moved.partition AND last_offset < moved.last_offset
+        ON CONFLICT DO NOTHING;
+        UPDATE {table_offsets}
+        SET next_offset = moved.next_offset, last_offset = moved.last_offset, last_hash = moved.last_hash
+        WHERE topic = moved.topic AND partition = moved.partition;
+    END LOOP;
+    WITH remembered AS (
+        INSERT INTO {table_ids} (hash) SELECT unnest(hashes)
+        ON CONFLICT (hash) DO UPDATE SET stored_at = now() RETURNING hash, xmax <> 0 AS was_known
+    )
+    SELECT ARRAY(SELECT array_position(hashes, hash) FROM remembered WHERE was_known) INTO duplicates;
+    IF cardinality(duplicates) < cardinality(hashes) THEN
+        INSERT INTO {table} (id, type, key, payload, encoding, headers, tracingspancontext, topic, partition,
+            record_offset, record_time, lane)
+        SELECT id, type, key, payload, encoding, headers::jsonb, context, topic, partition, record_offset, record_time, lane
+        FROM unnest(ids, types, keys, payloads, encodings, header_lists, contexts, topic_names, partitions, offsets, times, lanes)
+            WITH ORDINALITY AS e (id, type, key, payload, encoding, headers, context, topic, partition, record_offset, record_time, lane, n)
+        WHERE n <> ALL (duplicates) ORDER BY n;
+        PERFORM pg_notify({channel}, '');
+    END IF;
+    RETURN duplicates;
+END
+$pillion$;

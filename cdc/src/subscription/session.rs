@@ -1,0 +1,190 @@
+//! One session: it lasts while the database connection, the topics and their leaders stay the same.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use pillion_client::{Admin, Client, CommittedOffset, GroupMetadata};
+use pillion_trace_context::causes;
+use regex_lite::Regex;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::config::SubscriptionConfig;
+use super::database::Database;
+use super::delivery::Delivery;
+use super::error::{Result, SubscriptionError};
+use super::position::{Log, Position};
+use super::status::{SubscriptionState, SubscriptionStatus};
+use super::store::{Positions, Store};
+use super::topics::{self, Topics};
+
+/// The interval of the checks for new topics and for a changed token, and of the group's commits.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// An unchanged position is committed again before the cluster can expire it.
+const RECOMMIT_INTERVAL: Duration = Duration::from_secs(600);
+/// The time for which a retry must run to end a pause, so that the status does not flap.
+const RECOVERY_TIME: Duration = Duration::from_secs(2);
+const FULL_DELAY_MIN: Duration = Duration::from_millis(20);
+
+struct Session<'a> {
+    config: &'a SubscriptionConfig,
+    status: &'a SubscriptionStatus,
+    database: &'a Database<'a>,
+    client: Client,
+    /// The stored positions, for the consumer group.
+    offsets: Mutex<Vec<CommittedOffset>>,
+    /// Ends the session between two batches.
+    topics_changed: CancellationToken,
+}
+
+/// Delivers until something fails or changes. It can be dropped at any point.
+pub(super) async fn run(config: &SubscriptionConfig, status: &SubscriptionStatus) -> Result<Infallible> {
+    let database = &Database::open(config, config.auto_init).await?;
+    let client = topics::connect(config).await?;
+    // The logs are measured last, so that another process cannot have delivered past their ends.
+    let (mut store, positions) = Store::open(database).await?;
+    let admin = client.admin();
+    let topics = Topics::list(&admin, config).await?;
+    let missing = topics.missing(config);
+    if status.update(|it| std::mem::replace(&mut it.missing_topics, missing.clone())) != missing && !missing.is_empty()
+    {
+        tracing::info!(topics = missing.join(","), "the subscription is waiting for topics that do not exist");
+    }
+    let stored = register(config, &admin, &mut store, positions, topics.logs(&admin).await?).await?;
+    let delivery = Delivery::start(config, store, &client, stored).await?;
+    let session = Session {
+        config,
+        status,
+        database,
+        client,
+        offsets: Mutex::default(),
+        topics_changed: CancellationToken::new(),
+    };
+    tokio::select! {
+        ended = session.deliver(delivery) => ended,
+        ended = session.watch_topics(&topics) => ended,
+        never = session.copy_offsets() => match never {},
+    }
+}
+
+/// Stores a position for each new partition. Only a topic that was not subscribed at the last start may begin at its
+/// end: any other partition was created since then, and all of its records are new.
+async fn register(
+    config: &SubscriptionConfig,
+    admin: &Admin,
+    store: &mut Store<'_>,
+    mut positions: Positions,
+    logs: Vec<Log>,
+) -> Result<Vec<(Log, Position)>> {
+    let earlier = store.selection.replace(config.selection());
+    let subscribed = earlier.as_deref().and_then(|pattern| Regex::new(pattern).ok());
+    let (mut all, mut added) = (Vec::with_capacity(logs.len()), Vec::new());
+    for logs in logs.chunk_by(|one, other| one.topic == other.topic) {
+        let topic = &logs[0].topic;
+        let ends = match config.starts_at_end && !subscribed.as_ref().is_some_and(|it| it.is_match(topic)) {
+            true => admin.list_stable_offsets(topic).await?,
+            false => Vec::new(),
+        };
+        for (index, log) in logs.iter().enumerate() {
+            let position = positions.remove(&(topic.clone(), log.partition)).unwrap_or_else(|| {
+                let position =
+                    Position::at(log, ends.get(index).and_then(|end| end.offset).unwrap_or(log.start).min(log.end));
+                added.push(position.clone());
+                position
+            });
+            all.push((log.clone(), position));
+        }
+    }
+    if !added.is_empty() || earlier != store.selection {
+        store.replace(&added).await?;
+    }
+    Ok(all)
+}
+
+impl Session<'_> {
+    async fn deliver(&self, mut delivery: Delivery<'_>) -> Result<Infallible> {
+        let (started, mut flushed) = (Instant::now(), Instant::now());
+        let was_paused = self.status.update(|it| it.state == SubscriptionState::Paused);
+        let count = format!("SELECT count(*) FROM {}", self.database.name(""));
+        // Only this session adds events, so the table is counted only when it may be full.
+        let (mut room, mut delay) = (0, FULL_DELAY_MIN);
+        while !self.topics_changed.is_cancelled() {
+            if room == 0 {
+                room = self.config.pending_max.saturating_sub(self.database.value(&count).await?);
+            }
+            let state = if room == 0 { SubscriptionState::Full } else { SubscriptionState::Delivering };
+            if room == 0 {
+                sleep(delay).await;
+                delay = CHECK_INTERVAL.min(delay * 2);
+            } else {
+                let counts = delivery.poll().await?;
+                (room, delay) = (room.saturating_sub(counts.delivered), FULL_DELAY_MIN);
+                self.status.update(|status| {
+                    status.delivered += counts.delivered;
+                    status.duplicates += counts.duplicates;
+                });
+            }
+            if (!was_paused || started.elapsed() >= RECOVERY_TIME) && self.status.set(state, None).is_some() {
+                tracing::info!("the subscription has resumed");
+            }
+            if flushed.elapsed() >= CHECK_INTERVAL {
+                let offsets = delivery.flush().await?.map(committed).collect();
+                (*self.offsets.lock(), flushed) = (offsets, Instant::now());
+            }
+        }
+        Err(SubscriptionError::Changed)
+    }
+
+    /// This also notices an unreachable cluster, which the consumer retries without an error.
+    async fn watch_topics(&self, topics: &Topics) -> Result<Infallible> {
+        let mut interval = CHECK_INTERVAL;
+        loop {
+            sleep(interval).await;
+            let started = Instant::now();
+            if Topics::list(&self.client.admin(), self.config).await? != *topics {
+                self.topics_changed.cancel();
+            }
+            // A large cluster is listed less often.
+            interval = (started.elapsed() * 50).clamp(CHECK_INTERVAL, CHECK_INTERVAL * 10);
+        }
+    }
+
+    /// The group only serves lag monitoring, so its failures do not affect delivery.
+    async fn copy_offsets(&self) -> Infallible {
+        let group = GroupMetadata::outside(self.config.group());
+        let (mut copied, mut copied_at, mut has_warned) = (Vec::new(), Instant::now(), false);
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            if copied_at.elapsed() >= RECOMMIT_INTERVAL {
+                (copied, copied_at) = (Vec::new(), Instant::now());
+            }
+            let current = self.offsets.lock().clone();
+            let changed = current.iter().enumerate().filter(|(index, offset)| copied.get(*index) != Some(*offset));
+            let changed: Vec<_> = changed.map(|(_, offset)| offset.clone()).collect();
+            if changed.is_empty() {
+                continue;
+            }
+            match self.client.commit_offsets(&group, changed).await {
+                Ok(()) => copied = current,
+                Err(error) => {
+                    if !std::mem::replace(&mut has_warned, true) {
+                        let (group, reason) = (&group.group_id, causes::text(&error));
+                        tracing::warn!(group, reason, "the group's lag is out of date; delivery does not depend on it");
+                    }
+                    sleep(CHECK_INTERVAL * 30).await;
+                }
+            }
+        }
+    }
+}
+
+fn committed(Position { topic, partition, next_offset, .. }: &Position) -> CommittedOffset {
+    CommittedOffset {
+        topic: topic.clone(),
+        partition: *partition,
+        offset: *next_offset,
+        leader_epoch: -1,
+        metadata: None,
+    }
+}

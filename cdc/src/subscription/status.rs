@@ -1,0 +1,75 @@
+//! The state and counters of a running subscription.
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::queue::Queue;
+
+/// The activity of a subscription.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub enum SubscriptionState {
+    /// It has not connected yet.
+    #[default]
+    Starting,
+    /// Another process delivers, or another member leads the replica set.
+    Standby,
+    /// The database or the cluster is unavailable.
+    Waiting,
+    /// It delivers records as they arrive.
+    Delivering,
+    /// The table has `max.pending` events, so the backlog stays in the topics.
+    Full,
+    /// An operator has to act. The subscription is retried meanwhile.
+    Paused,
+}
+
+impl SubscriptionState {
+    /// Every state.
+    pub const ALL: [Self; 6] =
+        [Self::Starting, Self::Standby, Self::Waiting, Self::Delivering, Self::Full, Self::Paused];
+
+    /// The name in metrics and JSON.
+    pub fn name(self) -> &'static str {
+        ["starting", "standby", "waiting", "delivering", "full", "paused"][self as usize]
+    }
+}
+
+/// A subscription at one moment. The counters start with the process.
+#[derive(Debug, Clone, Default)]
+pub struct SubscriptionSnapshot {
+    /// Its activity.
+    pub state: SubscriptionState,
+    /// The reason why it is waiting or paused.
+    pub error: Option<String>,
+    /// The events inserted into the table.
+    pub delivered: u64,
+    /// The records skipped because their events had been delivered.
+    pub duplicates: u64,
+    /// The named topics that do not exist.
+    pub missing_topics: Vec<String>,
+    /// The table a few seconds ago; `None` if it cannot be read, and on a follower.
+    pub queue: Option<Queue>,
+}
+
+/// A shared handle to a subscription's status.
+#[derive(Debug, Clone, Default)]
+pub struct SubscriptionStatus(Arc<Mutex<SubscriptionSnapshot>>);
+
+impl SubscriptionStatus {
+    /// The current status.
+    pub fn snapshot(&self) -> SubscriptionSnapshot {
+        self.0.lock().clone()
+    }
+
+    pub(super) fn update<T>(&self, change: impl FnOnce(&mut SubscriptionSnapshot) -> T) -> T {
+        change(&mut self.0.lock())
+    }
+
+    /// Returns the previous error.
+    pub(super) fn set(&self, state: SubscriptionState, error: Option<String>) -> Option<String> {
+        let mut status = self.0.lock();
+        status.state = state;
+        std::mem::replace(&mut status.error, error)
+    }
+}

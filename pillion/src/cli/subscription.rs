@@ -1,0 +1,107 @@
+//! `pillion subscription`: sets up and operates the delivery of topics into a PostgreSQL table.
+
+mod events;
+mod init;
+mod reset;
+mod status;
+
+use anyhow::{Result, anyhow};
+use clap::{Args, Subcommand};
+use pillion_cdc::internal::subscription::SubscriptionConfig;
+
+use super::cluster_access::AccessFlags;
+use super::flags::ConfigurationFlags;
+use super::process::{self, Kind};
+use crate::config::{self, Layers, Parts};
+
+pub(super) use status::Inspection;
+
+/// Set up and operate the delivery of topics into a PostgreSQL table
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  pillion subscription init billing --postgres URL --apply
+  pillion run --postgres URL --set subscription.billing.topics=outbox.event.order
+  pillion subscription status --config pillion.toml
+  pillion subscription failing billing --postgres URL
+
+A subscription runs in `pillion run`, `dev` or `cdc`. Your service takes its events with
+`SELECT * FROM received_events_take()`, in the transaction that handles them.")]
+pub(super) struct Arguments {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    Init(init::Init),
+    #[command(aliases = ["list", "ls"])]
+    Status(status::Status),
+    Failing(events::Failing),
+    Retry(events::Retry),
+    Discard(events::Discard),
+    #[command(alias = "reset-offsets")]
+    Reset(reset::Reset),
+}
+
+/// The flags of every subcommand.
+#[derive(Debug, Args)]
+struct CommonFlags {
+    /// Database that has the subscription's tables, instead of the configured one
+    #[arg(long, value_name = "URL")]
+    postgres: Option<String>,
+    /// Table of events, instead of the configured one [default: public.received_events]
+    #[arg(long, value_name = "[SCHEMA.]TABLE", requires = "name")]
+    table: Option<String>,
+    #[command(flatten)]
+    configuration: ConfigurationFlags,
+    /// Print JSON
+    #[arg(short = 'J', long)]
+    json: bool,
+}
+
+impl Arguments {
+    pub(super) fn execute(self) -> Result<()> {
+        process::run(Kind::Tool, async {
+            match self.command {
+                Command::Init(init) => init.execute().await,
+                Command::Status(status) => status.execute().await,
+                Command::Failing(failing) => failing.execute().await,
+                Command::Retry(retry) => retry.execute().await,
+                Command::Discard(discard) => discard.execute().await,
+                Command::Reset(reset) => reset.execute().await,
+            }
+        })
+    }
+}
+
+impl CommonFlags {
+    /// The settings of one subscription, or of all.
+    fn layers(&self, name: Option<&str>) -> Layers {
+        self.configuration.layers(Parts { broker: false, connector: true }, |layers| {
+            name.into_iter().for_each(|name| layers.select_subscription(name));
+            let prefix = name.map(|name| format!("subscription.{name}.")).unwrap_or_default();
+            for (flag, key, value) in
+                [("--postgres", config::POSTGRES_URL, &self.postgres), ("--table", "table", &self.table)]
+            {
+                value.iter().for_each(|value| layers.add_flag(flag, &format!("{prefix}{key}"), value.clone()));
+            }
+        })
+    }
+
+    fn one(&self, name: &str) -> Result<SubscriptionConfig> {
+        only(config::subscriptions(self.layers(Some(name)))?)
+    }
+}
+
+/// The subscriptions of `layers`, for a command that also reads their cluster.
+pub(super) fn with_access(mut layers: Layers, access: &AccessFlags) -> Result<Vec<SubscriptionConfig>> {
+    access.add_to(&mut layers)?;
+    let mut all = config::subscriptions(layers)?;
+    access.replace(all.iter_mut().map(|config| (&mut config.bootstrap_servers, &mut config.security)))?;
+    Ok(all)
+}
+
+fn only(mut selected: Vec<SubscriptionConfig>) -> Result<SubscriptionConfig> {
+    selected.pop().ok_or_else(|| anyhow!("no subscription has this name"))
+}

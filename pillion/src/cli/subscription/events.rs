@@ -1,0 +1,149 @@
+//! `pillion subscription failing`, `retry` and `discard`.
+
+use std::io::Write;
+
+use anyhow::{Result, ensure};
+use clap::{ArgGroup, Args};
+use pillion_cdc::internal::subscription::{Affected, Selection, discard, queue, retry};
+use serde_json::json;
+
+use super::CommonFlags;
+use crate::cli::text::{Table, counted, escaped, or_dash, write_json};
+
+/// List the events whose handler fails, those with the longest backlog first
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  pillion subscription failing billing --config pillion.toml
+
+BACKLOG is the number of later events with the same key, which wait for the failing one.")]
+pub(super) struct Failing {
+    /// Subscription name
+    name: String,
+    /// List at most this many events
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    limit: u32,
+    #[command(flatten)]
+    common: CommonFlags,
+}
+
+/// Let the workers take failing events now, without waiting for their backoff
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  pillion subscription retry billing --all --config pillion.toml
+  pillion subscription retry billing --key 42 --postgres URL")]
+pub(super) struct Retry {
+    #[command(flatten)]
+    events: EventFlags,
+}
+
+/// Delete events from the table, so that the later events of their keys are handled
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  pillion subscription discard billing --seq 1207 --config pillion.toml
+  pillion subscription discard billing --key 42 --with-backlog --postgres URL
+
+A discarded event is never handled. Its record stays in the topic, at the printed offset.")]
+pub(super) struct Discard {
+    #[command(flatten)]
+    events: EventFlags,
+    /// Also discard the later events of the key
+    #[arg(long, conflicts_with_all = ["seq", "all"])]
+    with_backlog: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("selection").required(true).args(["seq", "key", "all"])))]
+struct EventFlags {
+    /// Subscription name
+    name: String,
+    /// The event with this number, even if no failure is recorded; can be repeated
+    #[arg(long, value_name = "N", value_delimiter = ',')]
+    seq: Vec<i64>,
+    /// The failing events with this key
+    #[arg(long)]
+    key: Option<String>,
+    /// All failing events
+    #[arg(long)]
+    all: bool,
+    #[command(flatten)]
+    common: CommonFlags,
+}
+
+impl Failing {
+    pub(super) async fn execute(self) -> Result<()> {
+        let queue = queue(&self.common.one(&self.name)?, self.limit).await?;
+        let mut stdout = std::io::stdout().lock();
+        if self.common.json {
+            return Ok(write_json(&mut stdout, &json!(queue))?);
+        }
+        if queue.failing == 0 {
+            let oldest = queue.blocker().map(|oldest| format!("; {oldest}")).unwrap_or_default();
+            return Ok(writeln!(stdout, "no event is failing{}", escaped(&oldest))?);
+        }
+        let mut table = Table::new([">SEQ", "TOPIC", "KEY", "TYPE", ">ATTEMPTS", ">RETRY IN", ">BACKLOG", "ERROR"]);
+        for event in queue.failing_events {
+            let [key, kind, error] = [event.key, event.event_type, event.error].map(or_dash);
+            let (seq, attempts, backlog) =
+                (event.seq.to_string(), event.attempts.to_string(), event.backlog.to_string());
+            table.push([
+                seq,
+                event.topic,
+                key,
+                kind,
+                attempts,
+                format!("{} s", event.retry_in_ms / 1000),
+                backlog,
+                error,
+            ]);
+        }
+        table.write(&mut stdout)?;
+        Ok(writeln!(stdout, "\n{} failing, of {} pending", queue.failing, queue.pending)?)
+    }
+}
+
+impl Retry {
+    pub(super) async fn execute(self) -> Result<()> {
+        let Self { events } = self;
+        events.report("retried", retry(&events.common.one(&events.name)?, &events.selection(false)).await?)
+    }
+}
+
+impl Discard {
+    pub(super) async fn execute(self) -> Result<()> {
+        let Self { events, with_backlog } = self;
+        events.report("discarded", discard(&events.common.one(&events.name)?, &events.selection(with_backlog)).await?)
+    }
+}
+
+impl EventFlags {
+    fn selection(&self, with_backlog: bool) -> Selection {
+        match self.key.clone() {
+            Some(key) if with_backlog => Selection::KeyWithBacklog(key),
+            Some(key) => Selection::Key(key),
+            None if self.all => Selection::Failing,
+            None => Selection::Events(self.seq.clone()),
+        }
+    }
+
+    fn report(&self, verb: &str, affected: Affected) -> Result<()> {
+        let name = &self.name;
+        ensure!(affected.count > 0 || self.all, "no such event; `pillion subscription failing {name}` lists them");
+        let mut stdout = std::io::stdout().lock();
+        if self.common.json {
+            return Ok(write_json(&mut stdout, &json!(affected))?);
+        }
+        writeln!(stdout, "{verb} {}", counted(affected.count, "event"))?;
+        let mut table = Table::new([">SEQ", "TOPIC", ">PARTITION", ">OFFSET", "KEY", "ID"]);
+        for event in affected.events {
+            let [seq, partition, offset] = [event.seq, event.partition.into(), event.offset].map(|it| it.to_string());
+            table.push([seq, event.topic, partition, offset, or_dash(event.key), or_dash(event.id)]);
+        }
+        if affected.count > 0 {
+            table.write(&mut stdout)?;
+        }
+        Ok(())
+    }
+}

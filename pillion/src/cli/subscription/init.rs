@@ -1,0 +1,59 @@
+//! `pillion subscription init`: prints or runs the SQL for a subscription's tables and functions.
+
+use std::io::Write;
+
+use anyhow::Result;
+use clap::Args;
+use pillion_cdc::internal::subscription::{apply, init_sql};
+use serde_json::json;
+
+use super::{CommonFlags, only};
+use crate::cli::text::write_json;
+use crate::config;
+
+/// Print or run the SQL that creates a subscription's tables and functions
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  pillion subscription init billing > V7__received_events.sql     needs no database
+  pillion subscription init billing --postgres URL --apply
+  pillion subscription init billing --role relay --worker-role billing
+
+The SQL can run inside a migration's transaction, and again. Existing rows are kept.")]
+pub(super) struct Init {
+    /// Subscription name
+    name: String,
+    /// Grant this existing role the privileges that pillion needs
+    #[arg(long, value_name = "NAME")]
+    role: Option<String>,
+    /// Grant this existing role the privileges that handlers need
+    #[arg(long, value_name = "NAME")]
+    worker_role: Option<String>,
+    /// Run the SQL instead of printing it
+    #[arg(long)]
+    apply: bool,
+    #[command(flatten)]
+    common: CommonFlags,
+}
+
+impl Init {
+    pub(super) async fn execute(self) -> Result<()> {
+        let mut layers = self.common.layers(Some(&self.name));
+        if !self.apply {
+            layers.add_default(config::POSTGRES_URL, config::NO_DATABASE);
+        }
+        let config = only(config::subscriptions(layers)?)?;
+        let (table, database) = (config.table.to_string(), config.postgres.database());
+        let sql = init_sql(&config.table, self.role.as_deref(), self.worker_role.as_deref());
+        if self.apply {
+            apply(&config, &sql).await?;
+        }
+        let mut stdout = std::io::stdout().lock();
+        match (self.common.json, self.apply) {
+            (true, applied) => write_json(&mut stdout, &json!({ "table": table, "applied": applied, "sql": sql }))?,
+            (false, true) => writeln!(stdout, "{table} is ready in database {database}")?,
+            (false, false) => write!(stdout, "{sql}")?,
+        }
+        Ok(())
+    }
+}

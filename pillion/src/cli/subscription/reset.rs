@@ -1,0 +1,86 @@
+//! `pillion subscription reset`: moves the stored offsets.
+
+use std::io::Write;
+
+use anyhow::{Result, bail};
+use clap::{ArgGroup, Args};
+use pillion_cdc::internal::subscription::{ResetMode, reset};
+use pillion_client::internal::reset::Target;
+use serde_json::json;
+
+use super::{CommonFlags, only, with_access};
+use crate::cli::cluster_access::AccessFlags;
+use crate::cli::group::{Place, parse_target, plan_document, write_plan};
+use crate::cli::text::write_json;
+
+/// Move a subscription's offsets; without --execute, only preview the change
+#[derive(Debug, Args)]
+#[command(
+    group(ArgGroup::new("what").required(true).args(["places", "all_topics"])),
+    after_help = "\
+Examples:
+  pillion subscription reset billing --topic orders:0 --to start --execute
+  pillion subscription reset billing --all-topics --to 2026-01-31T12:00:00Z --forget-ids --execute
+
+The subscription may be running. Events that are already in its table stay there."
+)]
+pub(super) struct Reset {
+    /// Subscription name
+    name: String,
+    /// A topic, or some of its partitions; can be repeated
+    #[arg(long = "topic", value_name = "TOPIC[:PARTITION,…]")]
+    places: Vec<Place>,
+    /// Reset every subscribed topic
+    #[arg(long)]
+    all_topics: bool,
+    /// New position: start, end, current, an offset, or a time (UTC unless it has an offset, or @MILLISECONDS)
+    #[arg(long, value_name = "POSITION", value_parser = parse_target)]
+    to: Target,
+    /// Forget the delivered events of all topics, so that those after the new position take effect again
+    #[arg(long)]
+    forget_ids: bool,
+    /// Store the new offsets
+    #[arg(long)]
+    execute: bool,
+    #[command(flatten)]
+    access: AccessFlags,
+    #[command(flatten)]
+    common: CommonFlags,
+}
+
+impl Reset {
+    pub(super) async fn execute(self) -> Result<()> {
+        let config = only(with_access(self.common.layers(Some(&self.name)), &self.access)?)?;
+        let is_selected = |topic: &str, index| self.all_topics || self.places.iter().any(|it| it.has(topic, index));
+        let mut planned = reset(&config, &is_selected, self.to, ResetMode::Preview).await?;
+        for Place { topic, partitions } in &self.places {
+            let found: Vec<_> = planned.iter().filter(|it| it.topic == *topic).map(|it| it.partition).collect();
+            if found.is_empty() || partitions.iter().any(|partition| !found.contains(partition)) {
+                bail!(
+                    "topic {topic} is not subscribed, does not exist, or lacks a named partition; nothing was changed"
+                );
+            }
+        }
+        if planned.is_empty() {
+            bail!("none of the subscribed topics exists, so there is nothing to reset");
+        }
+        if self.execute {
+            let mode = if self.forget_ids { ResetMode::MoveAndForget } else { ResetMode::Move };
+            planned = reset(&config, &is_selected, self.to, mode).await?;
+        }
+        let mut stdout = std::io::stdout().lock();
+        if self.common.json {
+            let partitions = plan_document(&planned);
+            let document = json!({ "subscription": self.name, "executed": self.execute, "partitions": partitions });
+            return Ok(write_json(&mut stdout, &document)?);
+        }
+        write_plan(&mut stdout, &planned, ">STORED", self.execute)?;
+        if !self.forget_ids && planned.iter().any(|plan| plan.current > Some(plan.offset)) {
+            writeln!(
+                stdout,
+                "\nevents that were delivered within deduplicate.retention.ms are skipped, unless you add --forget-ids"
+            )?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,133 @@
+//! `pillion subscription status`, and the same checks for doctor.
+
+use std::io::Write;
+
+use anyhow::{Result, ensure};
+use clap::Args;
+use pillion_cdc::checks::Verdict;
+use pillion_cdc::internal::subscription::{Offsets, Queue, SubscriptionConfig, SubscriptionError, offsets, queue};
+use serde_json::{Value, json};
+
+use super::{CommonFlags, with_access};
+use crate::cli::cluster_access::AccessFlags;
+use crate::cli::text::{counted, row, without_library_terms, write_columns, write_json};
+
+/// The age from which an event suggests that no worker runs.
+const STALE_MS: u64 = 60_000;
+
+/// Show the waiting events, the lag and the problems of subscriptions
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  pillion subscription status --config pillion.toml
+  pillion subscription status billing --postgres URL -b 127.0.0.1:9092 --json
+
+It reads the database and the cluster, so pillion need not run. The exit code is 1 if a
+subscription cannot deliver.")]
+pub(super) struct Status {
+    /// Subscription name [default: all that are configured]
+    name: Option<String>,
+    #[command(flatten)]
+    access: AccessFlags,
+    #[command(flatten)]
+    common: CommonFlags,
+}
+
+/// A subscription as its database and its cluster show it.
+pub(crate) struct Inspection {
+    config: SubscriptionConfig,
+    queue: Result<Queue, SubscriptionError>,
+    /// `None` if the database cannot be used.
+    offsets: Option<Result<Offsets, SubscriptionError>>,
+}
+
+impl Status {
+    pub(super) async fn execute(self) -> Result<()> {
+        let all = with_access(self.common.layers(self.name.as_deref()), &self.access)?;
+        ensure!(!all.is_empty(), "no subscription is configured; pass --config FILE, or a name and --postgres URL");
+        let (mut documents, mut failed) = (Vec::new(), 0);
+        for config in all {
+            let inspection = Inspection::of(config).await;
+            let findings = inspection.findings();
+            failed += usize::from(findings.iter().any(|(_, verdict, _)| *verdict == Verdict::Failed));
+            if !self.common.json {
+                let mut stdout = std::io::stdout().lock();
+                writeln!(
+                    stdout,
+                    "{}subscription {}",
+                    if documents.is_empty() { "" } else { "\n" },
+                    inspection.config.name
+                )?;
+                let rows = findings.iter().map(|(check, verdict, text)| row([&verdict.to_string(), check, text]));
+                write_columns(&mut stdout, &rows.collect::<Vec<_>>())?;
+            }
+            documents.push(inspection.document());
+        }
+        if self.common.json {
+            write_json(&mut std::io::stdout().lock(), &Value::from(documents))?;
+        }
+        ensure!(failed == 0, "{} cannot deliver", counted(failed, "subscription"));
+        Ok(())
+    }
+}
+
+impl Inspection {
+    pub(crate) async fn of(config: SubscriptionConfig) -> Self {
+        let queue = queue(&config, 20).await;
+        let offsets = if queue.is_ok() { Some(offsets(&config).await) } else { None };
+        Self { config, queue, offsets }
+    }
+
+    /// Each with its check's name.
+    pub(crate) fn findings(&self) -> Vec<(&'static str, Verdict, String)> {
+        let SubscriptionConfig { name, table, pending_max, .. } = &self.config;
+        let failed =
+            |check, error: &SubscriptionError| (check, Verdict::Failed, without_library_terms(&error.to_string()));
+        let queue = match &self.queue {
+            Ok(queue) => queue,
+            Err(error) => return vec![failed("table", error)],
+        };
+        let pending = format!("{table} has {}", counted(queue.pending, "pending event"));
+        let mut findings = vec![match queue.pending >= *pending_max {
+            true => ("table", Verdict::Warning, format!("{pending}, so delivery waits for the handlers (max.pending)")),
+            false => ("table", Verdict::Passed, pending),
+        }];
+        let is_stale = queue.oldest.as_ref().is_some_and(|event| event.age_ms >= STALE_MS);
+        findings.push(match queue.blocker() {
+            Some(event) if queue.failing > 0 => {
+                ("handlers", Verdict::Warning, format!("{event}; see `pillion subscription failing {name}`"))
+            }
+            Some(event) if is_stale => ("handlers", Verdict::Warning, format!("{event}; check that a worker runs")),
+            _ => ("handlers", Verdict::Passed, "no event is failing".to_owned()),
+        });
+        match &self.offsets {
+            Some(Ok(Offsets { partitions, missing_topics, problems })) => {
+                let missing =
+                    |topic| ("topics", Verdict::Warning, format!("{topic} does not exist yet; check its name"));
+                findings.extend(missing_topics.iter().map(missing));
+                findings.extend(problems.iter().map(|problem| ("offsets", Verdict::Failed, problem.clone())));
+                if problems.is_empty() {
+                    let lag: i64 = partitions.iter().map(|partition| partition.lag).sum();
+                    let lag = format!("the lag is {lag} in {}", counted(partitions.len(), "partition"));
+                    findings.push(("offsets", Verdict::Passed, lag));
+                }
+            }
+            Some(Err(error)) => findings.push(failed("broker", error)),
+            None => {}
+        }
+        findings
+    }
+
+    fn document(&self) -> Value {
+        let offsets = self.offsets.as_ref().and_then(|offsets| offsets.as_ref().ok());
+        let problems = self.findings().into_iter().filter(|(_, verdict, _)| *verdict == Verdict::Failed);
+        json!({
+            "subscription": self.config.name,
+            "table": self.config.table.to_string(),
+            "queue": self.queue.as_ref().ok(),
+            "partitions": offsets.map(|offsets| &offsets.partitions),
+            "missingTopics": offsets.map(|offsets| &offsets.missing_topics),
+            "problems": problems.map(|(_, _, message)| message).collect::<Vec<_>>(),
+        })
+    }
+}

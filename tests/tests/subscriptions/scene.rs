@@ -1,0 +1,112 @@
+//! A broker, a database, and the subscription `billing` to the topic `orders`.
+
+use anyhow::Result;
+use pillion_client::{Client, ClientConfig, Compression, Header, ProducerConfig, ProducerRecord};
+use pillion_test_kit::{Pillion, Program, Running, wait_for};
+use pillion_test_postgres::{HeldPort, Server};
+
+pub(crate) struct Scene {
+    pub(crate) broker: Running,
+    pub(crate) postgres: Server,
+    pub(crate) database: tokio_postgres::Client,
+    _port: HeldPort,
+}
+
+impl Scene {
+    pub(crate) async fn start() -> Result<Self> {
+        let (postgres, port) = (Server::start().await?, HeldPort::any()?);
+        let settings = ["log.cleaner.backoff.ms=50", "message.max.bytes=8000000"];
+        let broker = Pillion::server("broker").listen(port.address()).set(settings).start().await?;
+        let scene = Self { broker, database: postgres.connect().await?, postgres, _port: port };
+        scene.command("init billing --apply").succeed().await?;
+        Ok(scene)
+    }
+
+    /// `pillion cdc` or `doctor`, with only the subscription.
+    pub(crate) fn configured(&self, command: &str, settings: &[&str]) -> Pillion {
+        let url = format!("postgres.url={}", self.postgres.url());
+        let all = ["topics=orders", &url].into_iter().chain(settings.iter().copied());
+        let own = all.map(|setting| format!("subscription.billing.{setting}"));
+        Pillion::new(command).args(["-b", self.broker.address()]).set(["ui.listen=127.0.0.1:0"]).set(own)
+    }
+
+    pub(crate) fn subscribe(&self, settings: &[&str]) -> Result<Program> {
+        self.configured("cdc", settings).spawn()
+    }
+
+    /// `pillion subscription`, without the configuration.
+    pub(crate) fn command(&self, line: &str) -> Pillion {
+        let command = Pillion::new("subscription").args(line.split(' ')).args(["--postgres", &self.postgres.url()]);
+        command.set([format!("bootstrap.servers={}", self.broker.address())])
+    }
+
+    /// Waits for a message, and runs the command that it recommends.
+    pub(crate) async fn follow_advice(&self, running: &Program, words: &str) -> Result<()> {
+        running.log_with(words).await?;
+        let log = running.log();
+        let advice = log.split_once(words).unwrap().1.split_once("`pillion subscription ").unwrap().1;
+        self.command(advice.split_once('`').unwrap().0).succeed().await.map(drop)
+    }
+
+    pub(crate) async fn client(&self) -> Result<Client> {
+        let bootstrap_servers = vec![self.broker.address().to_owned()];
+        Ok(Client::connect(ClientConfig { bootstrap_servers, ..ClientConfig::default() }).await?)
+    }
+
+    /// Sends a [`record`] for each word.
+    pub(crate) async fn produce(&self, words: &str) -> Result<()> {
+        self.send(words.split(' ').map(record).collect(), Compression::None).await
+    }
+
+    pub(crate) async fn send(&self, records: Vec<ProducerRecord>, compression: Compression) -> Result<()> {
+        let producer = self.client().await?.producer(ProducerConfig { compression, ..ProducerConfig::default() });
+        let mut deliveries = Vec::new();
+        for record in records {
+            deliveries.push(producer.send(record).await?);
+        }
+        for delivery in deliveries {
+            delivery.await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until the table has exactly these payloads, in this order.
+    pub(crate) async fn until_received(&self, expected: &str) -> Result<()> {
+        self.until("SELECT payload FROM received_events ORDER BY seq", expected).await
+    }
+
+    pub(crate) async fn until(&self, query: &str, expected: &str) -> Result<()> {
+        let is_met = || async { Ok((words(&self.database, query).await? == expected).then_some(())) };
+        if wait_for(expected, is_met).await.is_err() {
+            assert_eq!(words(&self.database, query).await?, expected, "{query}");
+        }
+        Ok(())
+    }
+}
+
+/// A record whose key is the first character of its payload. `a1#7` has the payload `a1` and the id `7`.
+pub(crate) fn record(word: &str) -> ProducerRecord {
+    let (payload, id) = word.split_once('#').map_or((word, None), |(payload, id)| (payload, Some(id)));
+    ProducerRecord {
+        topic: "orders".into(),
+        key: Some(payload[..1].to_owned().into()),
+        value: Some(payload.to_owned().into()),
+        headers: id.map(|id| header("id", id.as_bytes())).into_iter().collect(),
+        ..ProducerRecord::default()
+    }
+}
+
+pub(crate) fn header(key: &str, value: &[u8]) -> Header {
+    Header { key: key.into(), value: Some(value.to_vec().into()) }
+}
+
+/// The values that the statements return, separated by spaces. A null is `-`.
+pub(crate) async fn words(database: &tokio_postgres::Client, statements: &str) -> Result<String> {
+    let mut values = Vec::new();
+    for message in database.simple_query(statements).await? {
+        if let tokio_postgres::SimpleQueryMessage::Row(row) = message {
+            values.extend((0..row.len()).map(|index| row.get(index).unwrap_or("-").to_owned()));
+        }
+    }
+    Ok(values.join(" "))
+}

@@ -1,0 +1,78 @@
+//! The printed SQL, privileges, and mistakes in the configuration.
+
+use anyhow::Result;
+use pillion_test_kit::Pillion;
+
+use crate::scene::{Scene, words};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missing_table_and_a_missing_privilege_are_explained_and_then_delivery_resumes() -> Result<()> {
+    let scene = Scene::start().await?;
+    scene.database.batch_execute("CREATE ROLE relay LOGIN PASSWORD 'hunter2'; CREATE ROLE worker").await?;
+    let url = format!("postgres.url=postgresql://relay:hunter2@{}", scene.postgres.url().split_once('@').unwrap().1);
+    let running = scene.subscribe(&[&url, "table=Billing.order"])?;
+    scene.produce("a").await?;
+    running.log_with("Billing.order does not exist").await?;
+    let init = Pillion::new("subscription init billing --table Billing.order --role relay --worker-role worker");
+    let sql = init.succeed().await?;
+    scene.database.batch_execute(&format!("BEGIN; {sql} {sql} COMMIT")).await?;
+    let take = r#"SET LOCAL ROLE worker; SELECT payload FROM "Billing".order_take()"#;
+    scene.until(take, "a").await?;
+    assert_eq!(words(&scene.database, r#"SET LOCAL ROLE worker; SELECT "Billing".order_fail(1, '')"#).await?, "f");
+
+    scene.database.batch_execute(r#"REVOKE INSERT ON "Billing".order_ids FROM relay"#).await?;
+    scene.produce("b").await?;
+    running.log_with("role relay lacks a privilege on Billing.order_ids").await?;
+    let (_, report, _) = scene.configured("doctor", &[&url, "table=Billing.order"]).output().await?;
+    scene.database.batch_execute(report.split_once("run: ").unwrap().1).await?;
+    scene.until(take, "b").await?;
+    assert!(!running.log().contains("hunter2"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tables_of_another_subscription_or_format_or_purpose_are_refused() -> Result<()> {
+    let scene = Scene::start().await?;
+    for (statement, table, expected) in [
+        (
+            "INSERT INTO received_events_owner (name, token) VALUES ('other', 1)",
+            "received_events",
+            "belongs to the subscription other",
+        ),
+        ("COMMENT ON TABLE received_events IS 'pillion: subscription, format 2'", "received_events", "upgrade pillion"),
+        ("CREATE TABLE inbox (id uuid)", "inbox", "a name that no other table has"),
+    ] {
+        scene.database.batch_execute(statement).await?;
+        let error =
+            scene.configured("cdc", &["on.failure=stop", "auto.init=true", &format!("table={table}")]).fail().await?;
+        assert!(error.contains(expected), "{error}");
+    }
+    assert!(scene.command("init billing --apply").fail().await?.contains("format 2"));
+    scene.until("SELECT relname FROM pg_class WHERE relname LIKE 'inbox%'", "inbox").await
+}
+
+#[tokio::test]
+async fn settings_are_checked_and_shown_without_secrets() -> Result<()> {
+    let variables = [
+        ("PILLION_SUBSCRIPTION_A_B_POSTGRES_URL", "postgresql://me:hunter2@127.0.0.1/shop"),
+        ("PILLION_SUBSCRIPTION_A_B_TOPICS_PATTERN", "order.*"),
+    ];
+    let config = || Pillion::new("config --changed").envs(variables);
+    let shown = config().succeed().await?;
+    assert!(shown.contains("subscription.a_b.topics.pattern") && !shown.contains("hunter2"), "{shown}");
+    for (setting, expected) in [
+        ("a_b.topic=x", "did you mean topics?"),
+        ("a_b.topics=order.*", "use topics.pattern"),
+        ("a_b.topics.pattern=(", "expected a regular expression"),
+        ("a_b.max.pending=0", "from 1 to"),
+        ("a_b.table=a$pillion$", "letters, digits"),
+        ("a_b.slot.name=x", "unknown key for a subscription"),
+        ("topics=x", "expected subscription.NAME.KEY"),
+        ("c.table=x", "subscription c has no topics"),
+        ("c.postgres.url=postgresql://you@127.0.0.1/shop", "already used by the subscription a_b"),
+    ] {
+        let error = config().set([format!("subscription.{setting}")]).fail().await?;
+        assert!(error.contains(expected) && !error.contains("hunter2"), "{setting}: {error}");
+    }
+    Ok(())
+}
