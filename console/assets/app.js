@@ -10,6 +10,7 @@ import { overview } from "./overview.js";
 import { replicas } from "./replicas.js";
 import { saga, sagas } from "./sagas.js";
 import { Refusal, fetchJson } from "./server.js";
+import { subscription, subscriptions } from "./subscriptions.js";
 import { topicConfiguration, topicConsumers, topicPartitions } from "./topic.js";
 import { topics } from "./topics.js";
 import { traces } from "./traces.js";
@@ -35,6 +36,8 @@ function find([name = "", ...rest], query) {
   if (name === "group" && one != null) return ["groups", group(one, settings)];
   if (name === "connectors") return ["connectors", connectors()];
   if (name === "connector" && one != null) return ["connectors", connector(one, settings)];
+  if (name === "subscriptions") return ["subscriptions", subscriptions()];
+  if (name === "subscription" && one != null) return ["subscriptions", subscription(one, settings)];
   if (name === "traces") return ["traces", one ? trace(one, query) : traces(query)];
   if (name === "sagas") return ["sagas", sagas(query, settings)];
   if (name === "saga" && one != null) return ["sagas", saga(one, settings)];
@@ -165,5 +168,6 @@ if (redirected) {
 fetchJson("api/overview").then((seen) => {
   Object.assign(settings, seen.settings, { hasTraces: seen.hasTraces, user: seen.user });
   document.querySelector("nav a[data-view=replicas]").hidden = !seen.hasReplicaSet;
+  document.querySelector("nav a[data-view=subscriptions]").hidden = seen.subscriptions.length === 0;
   if (seen.user) showUser(seen.user);
 }, () => {}).finally(route);

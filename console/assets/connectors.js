@@ -3,7 +3,7 @@
 import { Chart, rates } from "./chart.js";
 import { deadLetters } from "./deadletters.js";
 import { button, openForm, readOnly } from "./dialog.js";
-import { Table, Tiles, facts, h, heading, link, setText } from "./dom.js";
+import { Table, Tiles, facts, h, heading, link, notices, setChildren, setText } from "./dom.js";
 import { bytes, count, duration, rate, several, stateOf, time } from "./format.js";
 import { connectorTable } from "./overview.js";
 import { Refusal, fetchJson, post, refresh } from "./server.js";
@@ -28,12 +28,13 @@ export function connector(name, settings) {
   const [notice, parts] = [h("p", { class: "notice bad", hidden: true }), h("div", { class: "columns" })];
   const letters = deadLetters(name, settings);
   const captured = capturedTables(name);
+  const scheduled = scheduledEvents();
   const pause = button("Pause", () => openPauseForm(name));
   const resume = button("Resume", () => openResumeForm(name), "main");
   pause.hidden = resume.hidden = true;
   const actions = settings.allowWrites ? h("div", { class: "actions" }, pause, resume) : readOnly();
   const element = h("div", {}, heading(name, { parent: link("Connectors", "connectors"), actions }), notice, tiles.element,
-    captured.element, charts, parts, h("h2", {}, "Dead letters"), letters.element);
+    captured.element, charts, scheduled.element, parts, h("h2", {}, "Dead letters"), letters.element);
   const own = [];
   let [health, asked] = [null, -Infinity];
 
@@ -60,6 +61,7 @@ export function connector(name, settings) {
     tiles.set("Retained WAL", seen.isPolling ? "none" : bytes(seen.retainedBytes), seen.isPolling ? "polling mode" : limit(health?.slot));
     tiles.set("Dead letters", count(seen.deadLetters), seen.skipped ? `${count(seen.skipped)} skipped` : "since startup", seen.deadLetters ? "warn" : "");
     tiles.set("Sessions", count(seen.sessions), seen.sessions > 1 ? several(seen.sessions - 1, "reconnection") : "");
+    scheduled.update(seen.schedule);
     own.push({ atMs: Date.now(), ...seen });
     if (own.length > 900) own.shift();
     const before = samples.filter((sample) => name in sample.connectors && sample.atMs < own[0].atMs);
@@ -78,6 +80,21 @@ export function connector(name, settings) {
     }
   }
   return { title: name, element, update, every: 2_000 };
+}
+
+function scheduledEvents() {
+  const [tiles, problems] = [new Tiles(["Waiting", "Released", "Overdue by", "Rejected"]), h("div")];
+  const element = h("div", { class: "spaced", hidden: true }, h("h2", {}, "Scheduled events"), problems, tiles.element);
+  function update(schedule) {
+    element.hidden = !schedule;
+    if (!schedule) return;
+    setChildren(problems, notices(schedule.problems));
+    tiles.set("Waiting", count(schedule.waiting), schedule.waiting >= 1_000 ? "estimated" : "");
+    tiles.set("Released", count(schedule.released), "since startup");
+    tiles.set("Overdue by", duration(schedule.overdueSeconds || null));
+    tiles.set("Rejected", count(schedule.failed), "by the outbox", schedule.failed ? "bad" : "");
+  }
+  return { element, update };
 }
 
 function capturedTables(connector) {

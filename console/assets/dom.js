@@ -21,6 +21,13 @@ export function setText(element, text) {
   if (element.textContent !== text) element.textContent = text;
 }
 
+// Keeps the old children while their text is the same, so that a selection or the focus survives an update.
+export function setChildren(element, children) {
+  if (element.textContent !== children.map((child) => child.textContent).join("")) element.replaceChildren(...children);
+}
+
+export const notices = (problems) => problems.map((text) => h("p", { class: "notice bad" }, text[0].toUpperCase() + text.slice(1)));
+
 export const href = (...path) => "#/" + path.map(encodeURIComponent).join("/");
 
 export const link = (text, ...path) => h("a", { href: href(...path) }, text);
@@ -70,6 +77,7 @@ export class Table {
     for (const row of rows) {
       const key = this.key(row);
       const known = this.rows.get(key) ?? this.make(row);
+      known.row = row;
       kept.set(key, known);
       known.cells.forEach((cell, index) => {
         const { text, update } = this.columns[index];
@@ -92,21 +100,21 @@ export class Table {
   make(row) {
     const cells = this.columns.map((column) => h("td", { class: column.class }, column.node ? column.node(row) : null));
     const known = { element: h("tr", { class: this.highlightsNewRows && "fresh" }, cells), cells, details: null };
-    if (this.details) this.makeExpandable(known, row);
+    if (this.details) this.makeExpandable(known);
     return known;
   }
 
-  makeExpandable(known, row) {
+  makeExpandable(known) {
     const chevron = h("button", { type: "button", class: "chevron", "aria-label": "Details", "aria-expanded": "false" });
     known.element.prepend(h("td", { class: "toggle" }, chevron));
     known.element.classList.add("expandable");
     known.element.addEventListener("click", (event) => {
-      if (event.target.closest("a")) return;
+      if (event.target.closest("a, .actions")) return;
       const isOpen = known.element.classList.toggle("open");
       chevron.setAttribute("aria-expanded", String(isOpen));
       known.details?.remove();
       const visibleColumns = [...known.element.cells].filter((cell) => cell.offsetParent).length;
-      known.details = isOpen ? h("tr", { class: "details" }, h("td", { colspan: visibleColumns }, this.details(row))) : null;
+      known.details = isOpen ? h("tr", { class: "details" }, h("td", { colspan: visibleColumns }, this.details(known.row))) : null;
       if (isOpen) known.element.after(known.details);
     });
   }

@@ -78,7 +78,10 @@ export function group(name, settings) {
   let topicNames = [];
   const reset = button("Reset offsets", () => openResetForm(name, topicNames));
   reset.disabled = true;
-  const element = h("div", {}, heading(name, { parent: link("Consumer groups", "groups"), actions: settings.allowWrites ? reset : readOnly() }), tiles.element, h("div", { class: "charts" }, chart.element),
+  const subscription = name.match(/^pillion-subscription-(.+)/)?.[1];
+  reset.hidden = Boolean(subscription);
+  const note = subscription && h("p", { class: "notice" }, "This group shows a subscription's lag and never has members. To move its offsets, run ", h("code", {}, `pillion subscription reset ${subscription}`), ".");
+  const element = h("div", {}, heading(name, { parent: link("Consumer groups", "groups"), actions: settings.allowWrites ? reset : readOnly() }), note, tiles.element, h("div", { class: "charts" }, chart.element),
     h("h2", {}, "Offsets"), tables.partitions.element, h("h2", {}, "Members"), tables.members.element);
   const own = [];
 

@@ -33,5 +33,5 @@ export function showUser({ name, isMonitor, isAdministrator }) {
   document.querySelector("nav").after(h("div", { class: "user" },
     h("span", { title: name }, name), h("button", { type: "button", class: "quiet", onclick: logOut }, "Log out")));
   const permitted = { overview: isMonitor, connectors: isMonitor, broker: isMonitor, traces: isAdministrator, sagas: isAdministrator };
-  for (const anchor of document.querySelectorAll("nav a")) anchor.hidden = permitted[anchor.dataset.view] === false;
+  for (const anchor of document.querySelectorAll("nav a")) anchor.hidden ||= permitted[anchor.dataset.view] === false;
 }

@@ -4,6 +4,7 @@ import { Chart, rates } from "./chart.js";
 import { Table, Tiles, h, heading, link, tag } from "./dom.js";
 import { between, bytes, count, duration, quantile, rate, several, stateOf } from "./format.js";
 import { fetchJson } from "./server.js";
+import { subscriptionTable } from "./subscriptions.js";
 
 const titles = ["Records in/s", "Bytes in/s", "Bytes out/s", "Produce p99", "Disk sync p99", "Connections", "Topics, incl. internal", "Log size", "Disk free", "Memory", "CPU", "Uptime"];
 
@@ -20,12 +21,14 @@ export function overview() {
     { title: "Lag (offsets)", class: "number", text: (group) => count(group.lag) },
   ], { key: (group) => group.name, label: "Consumer groups by lag", empty: "There are no consumer groups yet." });
   const connectors = connectorTable();
+  const subscriptions = subscriptionTable();
+  const subscribed = h("div", { class: "spaced", hidden: true }, h("h2", {}, "Subscriptions"), subscriptions.element);
   const walHeading = h("div", {}, wal.element);
   const element = h("div", {}, heading("Overview"), notices, tiles.element,
     h("div", { class: "charts pairs" }, records.element, traffic.element, behind.element, walHeading),
     h("div", { class: "columns wide-end" },
       h("section", {}, h("h2", {}, "Consumer groups by lag"), groups.element),
-      h("section", {}, h("h2", {}, "Connectors"), connectors.element)));
+      h("section", {}, h("h2", {}, "Connectors"), connectors.element)), subscribed);
   let [before, samples, sampled] = [null, [], 0];
   const own = [];
 
@@ -35,8 +38,8 @@ export function overview() {
       samples = await fetchJson("api/history");
       sampled = Date.now();
     }
-    notices.replaceChildren(...seen.readiness.reasons.map((reason) =>
-      h("p", { class: "notice bad" }, `Not ready: ${reason.part}: ${reason.reason}`)), ...offline(seen.broker), ...damaged(seen), ...following(seen));
+    notices.replaceChildren(...seen.readiness.reasons.filter(({ part }) => !part.startsWith("subscription ")).map((reason) =>
+      h("p", { class: "notice bad" }, `Not ready: ${reason.part}: ${reason.reason}`)), ...offline(seen.broker), ...damaged(seen), ...problems(seen), ...following(seen));
     show(tiles, seen, before ?? earlier(seen, samples));
     before = seen;
     // The last hour in steps of ten seconds, then what this page saw itself.
@@ -51,8 +54,15 @@ export function overview() {
     wal.update(live.map((sample) => [sample.atMs, sum(Object.values(sample.connectors).map((one) => one.retainedBytes))]));
     groups.update([...(seen.broker?.groups ?? [])].sort((one, other) => other.lag - one.lag).slice(0, 8));
     connectors.update(seen.connectors);
+    subscribed.hidden = seen.subscriptions.length === 0;
+    subscriptions.update(seen.subscriptions);
   }
   return { title: "Overview", element, update, every: 2_000 };
+}
+
+function problems({ connectors, subscriptions }) {
+  const of = (kind, name, texts = []) => texts.map((text) => h("p", { class: "notice bad" }, link(`${kind} ${name}`, kind.toLowerCase(), name), `: ${text}`));
+  return [...connectors.flatMap((one) => of("Connector", one.name, one.schedule?.problems)), ...subscriptions.flatMap((one) => of("Subscription", one.name, one.problems))];
 }
 
 function following({ isFollower }) {

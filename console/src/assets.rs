@@ -50,7 +50,7 @@ macro_rules! script {
     };
 }
 
-static ASSETS: [Asset; 24] = [
+static ASSETS: [Asset; 25] = [
     asset!("icon.svg", "image/svg+xml"),
     script!("app.js"),
     script!("broker.js"),
@@ -71,6 +71,7 @@ static ASSETS: [Asset; 24] = [
     script!("sagas.js"),
     script!("server.js"),
     script!("services.js"),
+    script!("subscriptions.js"),
     script!("topic.js"),
     script!("topics.js"),
     script!("traces.js"),

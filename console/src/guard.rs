@@ -169,7 +169,7 @@ impl Guard {
             "/metrics" => Cost::Scrape,
             "/api/connectors" | "/api/connector" | "/api/connector/pause" | "/api/connector/resume" => Cost::Connector,
             "/api/overview" | "/api/history" | "/api/broker" | "/api/sagas" | "/api/saga" => Cost::View,
-            "/api/traces" | "/api/captured-tables" => Cost::View,
+            "/api/traces" | "/api/captured-tables" | "/api/subscriptions" | "/api/subscription" => Cost::View,
             // Another cluster lists all of its topics or groups in one response.
             "/api/topics" | "/api/groups" | "/api/topic/groups" if self.watched.broker().is_some() => Cost::View,
             _ if path.starts_with("/api/") => Cost::Search,

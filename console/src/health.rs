@@ -7,18 +7,22 @@
 //!
 //! `?allow=paused` combines with any of these and accepts a paused connector (`on.failure=pause`) whose slot exists. A
 //! connector that an operator has paused is ready if its slot exists, or the pause would take the service out of rotation.
+//!
+//! Subscriptions count only in a process that has nothing else: one service's database must not take a broker or a
+//! connector out of rotation.
 
 use axum::extract::Query;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use pillion_broker::Unready;
+use pillion_cdc::internal::subscription::SubscriptionState;
 use pillion_cdc::{Lsn, SourceMode, State as ConnectorState};
 use pillion_trace_context::redact;
 use serde::{Deserialize, Serialize};
 
 use crate::viewer::Role;
-use crate::watched::{Watched, WatchedConnector};
+use crate::watched::{Watched, WatchedConnector, WatchedSubscription};
 
 /// A part that readiness can be asked of.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
@@ -54,7 +58,7 @@ pub(crate) struct Readiness {
 /// A reason not to be ready.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct Reason {
-    /// `broker`, or `connector` and its name.
+    /// `broker`, or `connector` or `subscription` and its name.
     pub(crate) part: String,
     /// A sentence.
     pub(crate) reason: String,
@@ -90,6 +94,9 @@ fn readiness_allowing(watched: &Watched, part: Option<Part>, allow: Option<Allow
     if part != Some(Part::Broker) {
         let is_member = watched.replica_set().is_some();
         reasons.extend(watched.connectors().iter().filter_map(|one| of_connector(one, part, allow, is_member)));
+    }
+    if part.is_none() && !watched.has_broker() && watched.connectors().is_empty() {
+        reasons.extend(watched.subscriptions().iter().filter_map(|one| of_subscription(one, allow)));
     }
     if is_starting && reasons.is_empty() {
         reasons.push(Reason { part: "process".to_owned(), reason: "it is starting".to_owned() });
@@ -161,6 +168,18 @@ fn of_connector(
         None => state.to_owned(),
     };
     Some(Reason { part: name, reason })
+}
+
+fn of_subscription(subscription: &WatchedSubscription, allow: Option<Allow>) -> Option<Reason> {
+    let snapshot = subscription.status.snapshot();
+    let is_ready = match snapshot.state {
+        SubscriptionState::Delivering | SubscriptionState::Full | SubscriptionState::Standby => true,
+        SubscriptionState::Paused => allow == Some(Allow::Paused),
+        SubscriptionState::Starting | SubscriptionState::Waiting => false,
+    };
+    let cause = snapshot.error.map(|error| format!(": {}", redact::text(&error))).unwrap_or_default();
+    let reason = format!("it is {}{cause}", snapshot.state.name());
+    (!is_ready).then(|| Reason { part: format!("subscription {}", subscription.config.name), reason })
 }
 
 #[cfg(test)]

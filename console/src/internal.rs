@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use crate::config::console_settings;
+pub use crate::watched::subscription_started;
 
 /// A table that a connector captures.
 #[derive(Debug, Clone, Deserialize, Serialize)]
@@ -57,4 +58,54 @@ pub struct Pause {
     pub since_ms: i64,
     /// The failed attempts, including the first.
     pub attempts: u64,
+}
+
+/// A subscription. The numbers of its table are `None` if that cannot be read, and on a replica set's follower.
+#[derive(Debug, Clone, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Subscription {
+    /// The name of its section.
+    pub name: String,
+    /// The name of its state.
+    pub state: String,
+    /// Its database, without the password.
+    pub database: String,
+    /// The table of events.
+    pub table: String,
+    /// The consumer group that shows its lag.
+    pub group: String,
+    /// The events that this process has inserted.
+    pub delivered: u64,
+    /// The duplicates that this process has skipped.
+    pub duplicates: u64,
+    /// The events in the table.
+    pub pending: Option<u64>,
+    /// `max.pending`.
+    pub pending_max: u64,
+    /// The events whose handler has failed.
+    pub failing: Option<u64>,
+    /// The age of the oldest pending event.
+    pub oldest_age_ms: Option<u64>,
+    /// Messages for an operator.
+    pub problems: Vec<String>,
+}
+
+/// A connector's scheduled events.
+#[derive(Debug, Clone, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Schedule {
+    /// `schedule.table`.
+    pub table: String,
+    /// The events that this process has moved into the outbox.
+    pub released: u64,
+    /// The events that have not failed; an estimate from 1,000.
+    pub waiting: u64,
+    /// The events that the outbox has rejected.
+    pub failed: u64,
+    /// The delay of the oldest due event, or 0.
+    pub overdue_seconds: f64,
+    /// Whether an error prevents all releases although the connector streams.
+    pub is_blocked: bool,
+    /// Messages for an operator.
+    pub problems: Vec<String>,
 }

@@ -31,6 +31,7 @@ mod metrics;
 mod options;
 mod process;
 mod saga_service;
+mod schedule;
 mod server;
 mod traces;
 mod transport;

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use parking_lot::RwLock;
 use pillion_broker::{BrokerObserver, InternalAccess, ReplicaSet};
+use pillion_cdc::internal::subscription::{SubscriptionConfig, SubscriptionStatus};
 use pillion_cdc::{ConnectorConfig, Status, TableStatus};
 use pillion_client::{SaslMechanism, SecurityConfig};
 use pillion_tls::ReloadingServerConfig;
@@ -24,6 +25,12 @@ pub struct WatchedConnector {
     pub status: Status,
     /// Its settings: whom to ask about its slot. Nobody is shown its password.
     pub config: Arc<ConnectorConfig>,
+}
+
+#[derive(Clone)]
+pub(crate) struct WatchedSubscription {
+    pub(crate) config: Arc<SubscriptionConfig>,
+    pub(crate) status: SubscriptionStatus,
 }
 
 /// The cluster whose topics the page shows.
@@ -50,11 +57,17 @@ struct Parts {
     broker: Option<BrokerObserver>,
     internal_access: Option<InternalAccess>,
     connectors: Vec<WatchedConnector>,
+    subscriptions: Vec<WatchedSubscription>,
     cluster: Option<Cluster>,
     sagas_url: Option<String>,
     traces: Option<TraceStore>,
     /// The console's own certificate.
     certificate: Option<Arc<ReloadingServerConfig>>,
+}
+
+/// Shows a running subscription in the console.
+pub fn subscription_started(watched: &Watched, config: Arc<SubscriptionConfig>, status: SubscriptionStatus) {
+    watched.parts.write().subscriptions.push(WatchedSubscription { config, status });
 }
 
 impl Watched {
@@ -188,6 +201,10 @@ impl Watched {
 
     pub(crate) fn connectors(&self) -> Vec<WatchedConnector> {
         self.parts.read().connectors.clone()
+    }
+
+    pub(crate) fn subscriptions(&self) -> Vec<WatchedSubscription> {
+        self.parts.read().subscriptions.clone()
     }
 
     /// Whether the viewer may see a captured table's name and numbers. They reveal what its topic's would, so the ACLs

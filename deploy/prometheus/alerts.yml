@@ -183,6 +183,55 @@ groups:
         annotations:
           summary: "Connector {{ $labels.connector }} repeatedly loses its connection to PostgreSQL"
           description: "Check both logs for a network timeout, a restarting server, or another connector that uses the same slot."
+      - alert: PillionSubscriptionNotDelivering
+        expr: sum without (state) (pillion_subscription_state{state=~"starting|waiting|paused"}) == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "Subscription {{ $labels.subscription }} on {{ $labels.instance }} is paused or waiting"
+          description: "Its events stay in their topics until retention deletes them. The web console and the log give the reason."
+      - alert: PillionSubscriptionFull
+        expr: avg_over_time(pillion_subscription_state{state="full"}[5m]) > 0.5
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "Subscription {{ $labels.subscription }} has reached max.pending"
+          description: "Delivery waits for all keys. The workers are stopped or slow, or a failing key's backlog fills the table."
+      - alert: PillionEventsFailing
+        expr: pillion_subscription_failing_events > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Subscription {{ $labels.subscription }} has {{ $value }} failing events"
+          description: "Each holds up its key. The web console and `pillion subscription failing` show the keys and errors."
+      - alert: PillionEventsUnhandled
+        expr: pillion_subscription_oldest_pending_seconds > 300
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "Subscription {{ $labels.subscription }} has an event that has waited for {{ $value | humanizeDuration }}"
+          description: "No worker runs, or the event blocks, crashes or fails its handler. The web console shows the oldest event."
+      - alert: PillionScheduleBlocked
+        expr: pillion_schedule_blocked == 1
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "The scheduled events of connector {{ $labels.connector }} cannot be released"
+          description: "The web console and `pillion outbox status` show the error and its fix."
+      - alert: PillionScheduledEventsOverdue
+        expr: pillion_schedule_overdue_seconds > 60
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "A scheduled event of connector {{ $labels.connector }} is overdue by {{ $value | humanizeDuration }}"
+          description: "The connector is not publishing, a transaction has locked the row, or many events became due at once."
+      - alert: PillionScheduledEventsRejected
+        expr: pillion_schedule_failed_events > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "The outbox of connector {{ $labels.connector }} rejected {{ $value }} scheduled events"
+          description: "They stay in their table, with the reason in the error column. Fix the cause and set error to NULL, or delete them."
       - alert: PillionCertificateExpiring
         expr: pillion_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 1h

@@ -14,6 +14,7 @@ import sys
 sys.dont_write_bytecode = True
 import checks
 import management_checks
+import subscription_checks
 import trace_checks
 from chromium import Chromium
 
@@ -26,7 +27,7 @@ async def main():
     asked = parser.parse_args()
     if asked.pictures:
         asked.pictures.mkdir(parents=True, exist_ok=True)
-    found = [(name, check) for module in [checks, management_checks, trace_checks] for name, check in inspect.getmembers(module, inspect.iscoroutinefunction) if name.startswith("check_") and asked.only in name]
+    found = [(name, check) for module in [checks, management_checks, subscription_checks, trace_checks] for name, check in inspect.getmembers(module, inspect.iscoroutinefunction) if name.startswith("check_") and asked.only in name]
     assert found, f"no check is called {asked.only}"
     failed = []
     for name, check in found:

@@ -13,7 +13,8 @@ use super::{Api, Command};
 use crate::history::now_ms;
 use crate::internal::Pause;
 use crate::metrics::state_name;
-use crate::watched::WatchedConnector;
+use crate::schedule;
+use crate::watched::{Watched, WatchedConnector};
 
 /// Which connector.
 #[derive(Debug, Deserialize)]
@@ -23,14 +24,15 @@ pub(super) struct Asked {
 
 /// Answers `/api/connectors`.
 pub(super) async fn list(State(api): State<Api>) -> Json<Value> {
-    Json(json!({ "connectors": api.watched.connectors().iter().map(summary).collect::<Vec<_>>() }))
+    let connectors: Vec<_> = api.watched.connectors().iter().map(|one| summary(one, &api.watched)).collect();
+    Json(json!({ "connectors": connectors }))
 }
 
 /// Answers `/api/connector`: asks its database and its cluster, which takes a moment.
 pub(super) async fn describe(State(api): State<Api>, Query(asked): Query<Asked>) -> Result<Json<Value>, ApiError> {
     let connector = find(&api, &asked.name)?;
     api.cluster.check_leader()?;
-    let mut document = summary(&connector);
+    let mut document = summary(&connector, &api.watched);
     // Captured tables are listed by `/api/captured-tables`, which is paged and applies the ACLs.
     let is_outbox = !connector.config.capture.is_enabled();
     let health = match outbox::health(&connector.config).await {
@@ -54,14 +56,14 @@ pub(super) async fn describe(State(api): State<Api>, Query(asked): Query<Asked>)
 pub(super) async fn pause(State(api): State<Api>, Command(asked): Command<Asked>) -> Result<Json<Value>, ApiError> {
     let connector = find(&api, &asked.name)?;
     connector.status.suspend();
-    Ok(Json(summary(&connector)))
+    Ok(Json(summary(&connector, &api.watched)))
 }
 
 /// Handles `POST /api/connector/resume`.
 pub(super) async fn resume(State(api): State<Api>, Command(asked): Command<Asked>) -> Result<Json<Value>, ApiError> {
     let connector = find(&api, &asked.name)?;
     connector.status.resume();
-    Ok(Json(summary(&connector)))
+    Ok(Json(summary(&connector, &api.watched)))
 }
 
 pub(super) fn find(api: &Api, name: &str) -> Result<WatchedConnector, ApiError> {
@@ -70,7 +72,7 @@ pub(super) fn find(api: &Api, name: &str) -> Result<WatchedConnector, ApiError> 
 }
 
 /// What a connector says of itself. Its database is named without the password.
-pub(super) fn summary(connector: &WatchedConnector) -> Value {
+pub(super) fn summary(connector: &WatchedConnector, watched: &Watched) -> Value {
     let seen = connector.status.snapshot();
     let config = &connector.config;
     json!({
@@ -94,6 +96,7 @@ pub(super) fn summary(connector: &WatchedConnector) -> Value {
         "skipped": seen.rows_skipped,
         "deadLetters": seen.dead_letters,
         "staleTables": connector.status.tables().filter(|table| table.stale.is_some()).count(),
+        "schedule": schedule::summary(connector, watched),
         "sessions": seen.sessions,
         "lastCommitMs": seen.last_commit_time_ms,
         "lastEventId": seen.last_event_id.as_deref().map(String::from_utf8_lossy),

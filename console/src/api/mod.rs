@@ -23,6 +23,7 @@ mod rows;
 mod sagas;
 mod scan;
 mod search;
+mod subscriptions;
 mod topic_admin;
 mod topics;
 mod traces;
@@ -75,6 +76,10 @@ const ROUTES: &[Route] = &[
     ("/api/connector/resume", Role::Administrator, || post(connectors::resume)),
     ("/api/captured-tables", Role::Monitor, || get(captured_tables::list)),
     ("/api/dead-letters/replay", Role::Administrator, || post(dead_letters::replay)),
+    ("/api/subscriptions", Role::Monitor, || get(subscriptions::list)),
+    ("/api/subscription", Role::Monitor, || get(subscriptions::describe)),
+    ("/api/subscription/retry", Role::Administrator, || post(subscriptions::retry)),
+    ("/api/subscription/discard", Role::Administrator, || post(subscriptions::discard)),
     ("/api/sagas", Role::Administrator, || get(sagas::list)),
     ("/api/saga", Role::Administrator, || get(sagas::describe)),
     ("/api/traces", Role::Administrator, || get(traces::list)),

@@ -6,10 +6,9 @@ use axum::{Extension, Json};
 use pillion_broker::{ApiSnapshot, BrokerSnapshot};
 use serde_json::{Value, json};
 
-use super::Api;
-use super::connectors;
 use super::error::ApiError;
 use super::rows::json_response;
+use super::{Api, connectors, subscriptions};
 use crate::health::{self, Part};
 use crate::history::{GroupLag, TOTALS, first_groups, now_ms, produced_records};
 use crate::memory::Reservation;
@@ -54,7 +53,8 @@ pub(super) async fn overview(
         "isFollower": watched.is_follower(),
         "process": process.as_ref().map(process_json),
         "broker": broker,
-        "connectors": connectors.iter().map(connectors::summary).collect::<Vec<_>>(),
+        "connectors": connectors.iter().map(|one| connectors::summary(one, &watched)).collect::<Vec<_>>(),
+        "subscriptions": subscriptions::summaries(&watched),
     })))
 }
 

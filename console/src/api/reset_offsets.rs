@@ -47,6 +47,12 @@ pub(super) async fn reset(
     Extension(memory): Extension<Reservation>,
     Command(reset): Command<Reset>,
 ) -> Result<Response, ApiError> {
+    // The subscription may run in another process, so only the name identifies its group.
+    if let Some(name) = reset.group.strip_prefix("pillion-subscription-") {
+        let reason =
+            format!("this group has only a copy of a subscription's offsets; use `pillion subscription reset {name}`");
+        return Err(ApiError::new(StatusCode::CONFLICT, reason));
+    }
     let client = api.cluster.for_topic(&reset.topic).await?;
     let admin = client.admin();
     let group = admin.describe_group(&reset.group).await?;

@@ -9,7 +9,9 @@ mod connectors;
 mod groups;
 mod process;
 mod replica_set;
+mod schedule;
 mod security;
+mod subscriptions;
 mod topics;
 
 use std::ops::ControlFlow;
@@ -113,6 +115,8 @@ fn scrape(watched: &Watched, bytes: usize) -> String {
     }
     security::write(&mut exposition, watched);
     connectors::write(&mut exposition, &watched.connectors());
+    schedule::write(&mut exposition, watched);
+    subscriptions::write(&mut exposition, &watched.subscriptions());
     process::write(&mut exposition);
     exposition.finish()
 }

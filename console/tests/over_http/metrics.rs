@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use pillion_client::{CommittedOffset, GroupMetadata};
 
-use crate::scene::{Answer, Scene, connector};
+use crate::scene::{Answer, Scene, add_subscription, connector};
 
 /// A metric as the text describes it.
 #[derive(Debug, Default)]
@@ -66,6 +66,7 @@ pub(crate) async fn busy() -> (Scene, Answer) {
     };
     scene.client.commit_offsets(&GroupMetadata::outside("a \"quoted\"\\group"), vec![committed]).await.unwrap();
     scene.console.watched().connector_started(connector("shop"));
+    add_subscription(&scene.console);
     let answer = scene.get("/metrics").await;
     (scene, answer)
 }

@@ -4,11 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use pillion_broker::{Broker, BrokerConfig, RunningBroker};
+use pillion_cdc::internal::subscription::{SubscriptionConfig, SubscriptionStatus};
 use pillion_cdc::{ConnectorConfig, Status};
 use pillion_client::{
     Client, ClientConfig, CommittedOffset, GroupMetadata, Header, NewTopic, ProducerConfig, ProducerRecord,
     SecurityConfig,
 };
+use pillion_console::internal::subscription_started;
 use pillion_console::{Cluster, Console, ConsoleConfig, WatchedConnector};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -142,6 +144,14 @@ pub(crate) async fn console(settings: &[(&str, &str)]) -> Console {
         config.set(key, value).unwrap();
     }
     Console::start(&config).await.unwrap().unwrap()
+}
+
+/// Adds the subscription `shop`, which does nothing.
+pub(crate) fn add_subscription(console: &Console) {
+    let mut config =
+        SubscriptionConfig::new("shop", "postgresql://shop:hidden-secret@127.0.0.1:1/shop".parse().unwrap());
+    config.set("topics", "hidden-topic").unwrap();
+    subscription_started(console.watched(), Arc::new(config), SubscriptionStatus::default());
 }
 
 /// A connector that does nothing.

@@ -47,6 +47,7 @@ impl Secured {
         console.watched().show_cluster(Cluster { bootstrap_servers: vec![access.address().to_string()], security });
         console.watched().log_in_through(access);
         console.watched().broker_started(broker.observer());
+        scene::add_subscription(&console);
         console.watched().connector_started(connector("shop"));
         let (bootstrap_servers, security) = (vec![broker.address().to_string()], plain("admin", "adminadmin"));
         let admin =

@@ -30,7 +30,7 @@ pub(super) struct Arguments {
     /// Check only this part
     #[arg(long, value_name = "PART", value_parser = ["broker", "connectors", "outbox"])]
     part: Option<String>,
-    /// Count a paused connector as ready if its replication slot keeps the events
+    /// Accept a paused subscription, and a paused connector whose replication slot keeps the events
     #[arg(long)]
     allow_paused: bool,
     /// Timeout of the request; a plain number is in seconds

@@ -33,7 +33,7 @@ use super::process::{self, Kind};
 use crate::config::{self, Parts};
 use crate::signals;
 
-/// Show an overview of brokers, disks, topics, groups and connectors
+/// Show an overview of brokers, disks, topics, groups, connectors and subscriptions
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -45,8 +45,9 @@ Examples:
 
 OFFSETS is the end offset minus the start offset, so it includes transaction markers. LAG is 0
 when a group has read every record, and otherwise a difference of offsets. Uptime, memory,
-captured tables and recent errors are shown if the broker's web console responds. Problems do not
-change the exit code; use `pillion doctor` or `pillion health` for that.")]
+captured tables, subscriptions, scheduled events and recent errors are shown if the broker's web
+console responds. Problems do not change the exit code; use `pillion doctor` or `pillion health`
+for that.")]
 pub(super) struct Arguments {
     /// Refresh until stopped
     #[arg(short, long)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use pillion_client::{ClientConfig, SecurityConfig};
 use pillion_console::ConsoleConfig;
-use pillion_console::internal::{CapturedTable, Pause};
+use pillion_console::internal::{CapturedTable, Pause, Schedule, Subscription};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -27,8 +27,17 @@ pub(super) struct Overview {
     pub(super) broker: Option<Broker>,
     #[serde(default)]
     pub(super) connectors: Vec<Connector>,
+    #[serde(default)]
+    pub(super) subscriptions: Vec<Subscription>,
     #[serde(skip)]
     pub(super) captured: CapturedTables,
+}
+
+impl Overview {
+    /// The tables of scheduled events, each with its connector's name.
+    pub(super) fn schedules(&self) -> impl Iterator<Item = (&String, &Schedule)> {
+        self.connectors.iter().filter_map(|one| Some((&one.name, one.schedule.as_ref()?)))
+    }
 }
 
 /// The first page of `/api/captured-tables`.
@@ -73,6 +82,7 @@ pub(super) struct Connector {
     pub(super) published: u64,
     pub(super) last_error: Option<String>,
     pub(super) paused: Option<Pause>,
+    schedule: Option<Schedule>,
     /// When a person paused it in the web console.
     pub(super) suspended_since_ms: Option<i64>,
 }

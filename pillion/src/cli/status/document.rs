@@ -1,5 +1,7 @@
 //! A look as JSON.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Value, json};
 
 use super::look::{Connector, Look, Topic};
@@ -47,6 +49,8 @@ pub(super) fn document(look: &Look, rates: &Rates) -> Value {
         "groups": look.groups.iter().map(|lag| group(lag, rates)).collect::<Vec<_>>(),
         "groupsLeftOut": look.groups_left_out,
         "connectors": look.connectors.iter().map(|one| connector(one, look, rates)).collect::<Vec<_>>(),
+        "subscriptions": look.console.as_ref().map(|console| &console.subscriptions),
+        "schedules": look.console.as_ref().map(|console| console.schedules().collect::<BTreeMap<_, _>>()),
         "capturedTables": captured.map(|captured| &captured.tables),
         "staleTables": captured.map(|captured| captured.stale),
         "capturedTablesLeftOut": captured.map(|captured| captured.total.saturating_sub(captured.tables.len())),

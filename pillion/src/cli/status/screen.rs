@@ -23,6 +23,10 @@ pub(super) fn write(out: &mut impl Write, look: &Look, rates: &Rates, is_all: bo
     write_groups(out, look, rates, limit)?;
     write_connectors(out, look, rates)?;
     write_captured_tables(out, look, limit)?;
+    if let Some(console) = &look.console {
+        write_schedules(out, console)?;
+        write_subscriptions(out, console)?;
+    }
     write_errors(out, look)
 }
 
@@ -232,6 +236,35 @@ fn snapshot_text(TableSnapshot { state, rows_read, rows_estimated }: &TableSnaps
     }
 }
 
+fn write_schedules(out: &mut impl Write, console: &Overview) -> io::Result<()> {
+    if console.schedules().next().is_none() {
+        return Ok(());
+    }
+    let mut table = Table::new(["SCHEDULED EVENTS", "CONNECTOR", ">WAITING", ">RELEASED", ">REJECTED", ">OVERDUE"]);
+    for (connector, one) in console.schedules() {
+        let [waiting, released, failed] = [one.waiting, one.released, one.failed].map(|count| count.to_string());
+        let overdue = Duration::try_from_secs_f64(one.overdue_seconds).ok().filter(|time| !time.is_zero());
+        let overdue = or_dash(overdue.map(duration::text));
+        table.push([one.table.clone(), connector.clone(), waiting, released, failed, overdue]);
+    }
+    writeln!(out)?;
+    table.write(out)
+}
+
+fn write_subscriptions(out: &mut impl Write, console: &Overview) -> io::Result<()> {
+    if console.subscriptions.is_empty() {
+        return Ok(());
+    }
+    let mut table = Table::new(["SUBSCRIPTION", "STATE", ">DELIVERED", ">PENDING", ">FAILING", ">OLDEST"]);
+    for one in &console.subscriptions {
+        let [delivered, pending, failing] = [Some(one.delivered), one.pending, one.failing].map(or_dash);
+        let oldest = or_dash(one.oldest_age_ms.map(Duration::from_millis).map(duration::text));
+        table.push([one.name.clone(), one.state.clone(), delivered, pending, failing, oldest]);
+    }
+    writeln!(out)?;
+    table.write(out)
+}
+
 fn write_errors(out: &mut impl Write, look: &Look) -> io::Result<()> {
     let mut errors: Vec<String> = Vec::new();
     let problem = |topic: &Topic| topic.problem.as_ref().map(|problem| format!("topic {}: {problem}", topic.name));
@@ -257,6 +290,12 @@ fn write_errors(out: &mut impl Write, look: &Look) -> io::Result<()> {
         let paused_by = connector.paused.as_ref().map(|pause| &pause.reason);
         let last = connector.last_error.as_ref().filter(|error| Some(*error) != paused_by);
         errors.extend(last.map(|error| format!("connector {}, last error: {error}", connector.name)));
+    }
+    for (name, schedule) in look.console.iter().flat_map(Overview::schedules) {
+        errors.extend(schedule.problems.iter().map(|problem| format!("connector {name}: {problem}")));
+    }
+    for one in look.console.iter().flat_map(|console| &console.subscriptions) {
+        errors.extend(one.problems.iter().map(|problem| format!("subscription {}: {problem}", one.name)));
     }
     if errors.is_empty() {
         return Ok(());

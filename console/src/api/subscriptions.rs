@@ -1,0 +1,116 @@
+//! Subscriptions: their state, their failing events, and the retry and discard of those events.
+//!
+//! Reads use the subscription's own snapshot, so they never query its database. Only administrators see the topics and
+//! the events, whose keys and errors are users' data.
+
+use axum::extract::{Query, State};
+use axum::response::Response;
+use axum::{Extension, Json};
+use pillion_cdc::internal::subscription::{self, Queue, Selection, SubscriptionState};
+use pillion_trace_context::redact;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::error::ApiError;
+use super::rows::{Rows, respond};
+use super::{Api, Command};
+use crate::internal::Subscription;
+use crate::memory::Reservation;
+use crate::viewer::Role;
+use crate::watched::{Watched, WatchedSubscription};
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Named {
+    name: String,
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Change {
+    name: String,
+    seq: Option<i64>,
+}
+
+/// Handles `/api/subscriptions`.
+pub(super) async fn list(State(api): State<Api>) -> Json<Value> {
+    Json(json!({ "subscriptions": summaries(&api.watched) }))
+}
+
+/// Handles `/api/subscription`.
+pub(super) async fn describe(
+    State(api): State<Api>,
+    Extension(memory): Extension<Reservation>,
+    Query(named): Query<Named>,
+) -> Result<Response, ApiError> {
+    let found = find(&api, &named.name)?;
+    let mut document = json!(summary(&found, &api.watched));
+    if !api.watched.permits(Role::Administrator) {
+        return Ok(respond(document, []));
+    }
+    let snapshot = found.status.snapshot();
+    let queue = snapshot.queue.unwrap_or_default();
+    document["topics"] = json!(found.config.topics);
+    document["topicsPattern"] = json!(found.config.pattern);
+    document["missingTopics"] = json!(snapshot.missing_topics);
+    document["oldest"] = json!(queue.oldest);
+    let events = Rows::new(memory.bytes() / 4).filled(queue.failing_events.iter().map(|event| json!(event)));
+    Ok(respond(document, [("failingEvents", events)]))
+}
+
+/// Handles `POST /api/subscription/retry`. Without `seq`, it retries all failing events.
+pub(super) async fn retry(State(api): State<Api>, Command(change): Command<Change>) -> Result<Json<Value>, ApiError> {
+    let selection = change.seq.map_or(Selection::Failing, |seq| Selection::Events(vec![seq]));
+    let retried = subscription::retry(&find(&api, &change.name)?.config, &selection).await;
+    Ok(Json(json!({ "count": retried.map_err(|error| ApiError::upstream(&error))?.count })))
+}
+
+/// Handles `POST /api/subscription/discard`.
+pub(super) async fn discard(State(api): State<Api>, Command(change): Command<Change>) -> Result<Json<Value>, ApiError> {
+    let seq = change.seq.ok_or_else(|| ApiError::bad("name the event to discard with seq"))?;
+    let discarded = subscription::discard(&find(&api, &change.name)?.config, &Selection::Events(vec![seq])).await;
+    let discarded = discarded.map_err(|error| ApiError::upstream(&error))?;
+    for event in &discarded.events {
+        let (topic, partition, offset) = (&event.topic, event.partition, event.offset);
+        tracing::warn!(subscription = change.name, topic, partition, offset, "discarded an event from the console");
+    }
+    Ok(Json(json!({ "count": discarded.count })))
+}
+
+/// The subscriptions that the viewer may see.
+pub(super) fn summaries(watched: &Watched) -> Vec<Subscription> {
+    watched.subscriptions().iter().filter(|_| watched.permits(Role::Monitor)).map(|one| summary(one, watched)).collect()
+}
+
+fn find(api: &Api, name: &str) -> Result<WatchedSubscription, ApiError> {
+    let found = api.watched.subscriptions().into_iter().find(|one| one.config.name == name);
+    found.ok_or_else(|| ApiError::missing("the subscription does not exist"))
+}
+
+fn summary(WatchedSubscription { config, status }: &WatchedSubscription, watched: &Watched) -> Subscription {
+    let snapshot = status.snapshot();
+    let (state, queue) = (snapshot.state.name(), snapshot.queue.as_ref());
+    let stopped = snapshot.error.as_deref().map(|error| format!("delivery is {state}: {}", redact::text(error)));
+    // Pending events alone are no problem, even in a full table: the subscription of `pillion dev` may have no worker.
+    let failing = queue.filter(|queue| queue.failing > 0).map(|queue| failures(queue, snapshot.state, watched));
+    Subscription {
+        name: config.name.clone(),
+        state: state.to_owned(),
+        database: config.postgres.to_string(),
+        table: config.table.to_string(),
+        group: config.group(),
+        delivered: snapshot.delivered,
+        duplicates: snapshot.duplicates,
+        pending: queue.map(|queue| queue.pending),
+        pending_max: config.pending_max,
+        failing: queue.map(|queue| queue.failing),
+        oldest_age_ms: queue.and_then(|queue| queue.oldest.as_ref()).map(|event| event.age_ms),
+        problems: stopped.into_iter().chain(failing).collect(),
+    }
+}
+
+fn failures(queue: &Queue, state: SubscriptionState, watched: &Watched) -> String {
+    let count = format!("{} failing {}", queue.failing, if queue.failing == 1 { "event" } else { "events" });
+    let blocker = queue.blocker().filter(|_| watched.permits(Role::Administrator));
+    let full = (state == SubscriptionState::Full).then(|| "the table is full, so delivery waits".to_owned());
+    [count].into_iter().chain(blocker).chain(full).collect::<Vec<_>>().join("; ")
+}

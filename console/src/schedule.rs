@@ -1,0 +1,39 @@
+//! A connector's scheduled events, for the API and the metrics.
+
+use std::time::Duration;
+
+use pillion_cdc::State;
+use pillion_cdc::internal::{ScheduleStatus, schedule_status};
+use pillion_trace_context::redact;
+
+use crate::internal::Schedule;
+use crate::viewer::Role;
+use crate::watched::{Watched, WatchedConnector};
+
+/// The delay from which a due event is a problem.
+const OVERDUE: Duration = Duration::from_secs(60);
+
+/// `None` without `schedule.table`, and on a replica set's follower.
+pub(crate) fn summary(connector: &WatchedConnector, watched: &Watched) -> Option<Schedule> {
+    let ScheduleStatus { table, released, waiting, failed, failures, overdue, error } =
+        schedule_status(&connector.status)?;
+    // A connector that does not stream is a standby, or reports its own problem.
+    let error = error.filter(|_| connector.status.snapshot().state == State::Streaming);
+    let mut problems = Vec::new();
+    problems
+        .extend(error.as_deref().map(|error| format!("scheduled events are not released: {}", redact::text(error))));
+    if overdue > OVERDUE {
+        problems.push(format!("a scheduled event in {table} is overdue by {} s", overdue.as_secs()));
+    }
+    if failed > 0 {
+        // The outbox's error may quote the row.
+        let example = failures.first().filter(|_| watched.permits(Role::Administrator));
+        let example = example.map(|(id, error)| format!(", such as {id}: {error}")).unwrap_or_default();
+        problems.push(format!(
+            "the outbox rejected {failed} of the scheduled events{example}. Delete them from {table}, or fix the cause \
+             and set their error to NULL"
+        ));
+    }
+    let (table, overdue_seconds) = (table.to_string(), overdue.as_secs_f64());
+    Some(Schedule { table, released, waiting, failed, overdue_seconds, is_blocked: error.is_some(), problems })
+}
