@@ -198,15 +198,16 @@ impl Users {
 }
 
 impl Offer {
-    /// Applies the updates that are still valid. Blocks.
+    /// Applies all updates, or none if one is outdated; the follower then offers again. A partial result would show
+    /// a list's new users while its other entries are unrecorded, and removing those would delete nobody. Blocks.
     pub(crate) fn accept(mut self, credentials: &Credentials, catalogue: &Catalogue) -> Result<(), CatalogueError> {
         let (mut edit, applied, histories) = (credentials.edit(), applied(catalogue)?, histories(catalogue)?);
         self.updates.truncate(OFFERED_MAX);
-        self.updates.retain(|update| {
+        let is_current = self.updates.iter().all(|update| {
             update.history.revision == histories.get(&update.name).map_or(0, |history| history.revision)
                 && update.applied_salt == salt(applied.get(&update.name))
         });
-        store(&mut edit, credentials, catalogue, self.updates)
+        if is_current { store(&mut edit, credentials, catalogue, self.updates) } else { Ok(()) }
     }
 }
 

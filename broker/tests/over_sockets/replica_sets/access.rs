@@ -96,3 +96,25 @@ fn a_member_with_an_older_list_undoes_no_edit_as_a_follower_or_as_the_leader() {
     // Member 3 has not read its list since, so it only catches up with the earlier removal.
     restart_with_users(&mut set, 3, "kept=one,last=five", &["hired", "kept", "last", "leaver"]);
 }
+
+#[test]
+fn followers_that_offer_their_lists_at_once_can_each_remove_a_user_afterwards() {
+    let directory = tempfile::tempdir().expect("a directory can be made");
+    let list = |node: i32, users: &str| file(directory.path(), &node.to_string(), users);
+    let mut set = Set::new(&[]);
+    for (node, users) in [(1, "a=x\nb=x"), (2, ""), (3, "")] {
+        set.configure("sasl.scram.users.file", &list(node, users));
+        set.start(node);
+        set.await_in_sync(&Vec::from_iter(1..=node));
+    }
+    // Both first offers record an entry for a and b, so the later one is outdated.
+    for (lists, expected) in
+        [(["a=x\nb=x\nc=x", "a=x\nb=x\nd=x"], &["a", "b", "c", "d"][..]), (["b=x\nc=x", "a=x\nd=x"], &["c", "d"])]
+    {
+        for (node, users) in (2..).zip(lists) {
+            set.configure("sasl.scram.users.file", &list(node, users));
+            set.reload(node);
+        }
+        set.wait_for("both edits", || (users(&set) == expected).then_some(()));
+    }
+}

@@ -163,6 +163,11 @@ impl Set {
         self.settings.push((key.to_owned(), value.to_owned()));
     }
 
+    pub(crate) fn reload(&self, node: i32) {
+        let Process { runtime, broker, .. } = self.process(node);
+        runtime.block_on(broker.reload(self.config(node))).expect("it runs");
+    }
+
     /// Gives a stopped node an empty disk.
     pub(crate) fn wipe(&mut self, node: i32) {
         self.host(node).machine = Machine::new();
