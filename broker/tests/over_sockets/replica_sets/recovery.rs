@@ -173,8 +173,10 @@ fn lost_segments_and_lost_log_starts_do_not_spread_from_a_running_follower() {
         if loses_starts {
             set.disk(3).flip_bit("/data/log-start-offset-checkpoint", 4, 0).expect("it exists");
         }
-        // The first attempt makes the member open its logs again, and find the damage.
         let leads = || set.execute(ReplicaSetCommand::Switchover { to: Some(3) }).is_ok() || set.serving() == Some(3);
+        // The first attempt makes the member open its logs again, and find the damage. It fails only after three
+        // session timeouts, which would use up most of the wait.
+        leads();
         set.wait_for("the switchover", || (leads() && set.status(3).log_failure.is_none()).then_some(()));
         set.await_in_sync(&[1, 2, 3]);
         assert_eq!(set.values(), VALUES[1..]);
