@@ -83,7 +83,8 @@ impl BrokerObserver {
         if state.groups.shards().any(|shard| shard.ask(|_, _| ()).is_err()) {
             reasons.push(Unready::Loading("consumer groups"));
         }
-        if state.transactions.shards().any(|shard| shard.ask(|_, _| ()).is_err()) {
+        if state.transactions.is_taking_over() || state.transactions.shards().any(|shard| shard.ask(|_, _| ()).is_err())
+        {
             reasons.push(Unready::Loading("transactional ids"));
         }
         let space = &state.partitions.space;

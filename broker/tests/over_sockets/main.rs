@@ -10,6 +10,7 @@ mod broker_settings;
 mod cold_reads;
 mod configs;
 mod connections;
+mod coordinator_loading;
 mod crash;
 mod damage;
 mod delete_records;

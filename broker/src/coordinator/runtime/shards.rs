@@ -4,6 +4,7 @@
 //! is in memory. Invariant: locks are taken shard before partition, and none is held while answers are sent or
 //! batches appended.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use pillion_wire::ErrorCode;
@@ -25,6 +26,7 @@ pub(crate) struct Shards<S: Shard> {
     pub(super) alarm: Arc<Alarm>,
     /// In order of partition.
     shards: OnceLock<Vec<Arc<Hosted<S>>>>,
+    has_begun_loading: AtomicBool,
 }
 
 impl<S: Shard> Shards<S> {
@@ -36,6 +38,7 @@ impl<S: Shard> Shards<S> {
             clock: Clock::new(),
             alarm: Arc::new(Alarm::default()),
             shards: OnceLock::new(),
+            has_begun_loading: AtomicBool::new(false),
         }
     }
 
@@ -43,20 +46,22 @@ impl<S: Shard> Shards<S> {
     /// requests are answered with COORDINATOR_LOAD_IN_PROGRESS. Must be called within the runtime, on a thread that
     /// may block.
     pub(crate) fn lead(&self, partitions: &[Arc<Partition>]) {
-        let mut is_new = false;
-        let shards = self.shards.get_or_init(|| {
-            is_new = true;
+        self.host(partitions);
+        if !self.has_begun_loading.swap(true, Ordering::Relaxed) {
+            self.all().for_each(Hosted::load);
+        }
+    }
+
+    /// Creates the shards without reading them. For an existing topic, this must happen before clients are served:
+    /// a coordinator without shards looks ready and empty. Must be called within the runtime.
+    pub(crate) fn host(&self, partitions: &[Arc<Partition>]) {
+        self.shards.get_or_init(|| {
             let host = |partition: &Arc<Partition>| {
                 let (limits, alarm) = (Arc::clone(&self.limits), Arc::clone(&self.alarm));
                 Arc::new(Hosted::new(Arc::clone(partition), limits, self.clock, alarm, Arc::clone(&self.outside)))
             };
             partitions.iter().map(host).collect()
         });
-        if is_new {
-            for shard in shards {
-                shard.load();
-            }
-        }
     }
 
     /// Whether the topic has been taken over.
@@ -97,6 +102,7 @@ impl<S: Shard> Shards<S> {
     pub(crate) fn start(self: &Arc<Self>, topic: Option<Arc<Topic>>, tasks: &TaskTracker, stop: CancellationToken) {
         tasks.spawn(Arc::clone(self).keep_time(stop));
         if let Some(topic) = topic {
+            self.host(&topic.partitions);
             let shards = Arc::clone(self);
             tasks.spawn_blocking(move || shards.lead(&topic.partitions));
         }

@@ -71,6 +71,11 @@ impl TransactionCoordinator {
         self.shards.is_leading()
     }
 
+    /// Whether requests are refused until the shards are read and hanging transactions are aborted.
+    pub(crate) fn is_taking_over(&self) -> bool {
+        self.is_leading() && !self.taking_over.is_completed()
+    }
+
     /// The shard of a transactional id.
     ///
     /// # Errors
@@ -111,6 +116,7 @@ impl TransactionCoordinator {
     pub(crate) fn start(&self, topic: Option<Arc<Topic>>, tasks: &TaskTracker, stop: CancellationToken) {
         self.shards.start(None, tasks, stop);
         if let Some(topic) = topic {
+            self.shards.host(&topic.partitions);
             let coordinator = self.clone();
             tasks.spawn_blocking(move || coordinator.lead(&topic.partitions));
         }

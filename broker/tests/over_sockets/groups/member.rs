@@ -17,6 +17,7 @@ use crate::support::{Client, TestBroker};
 
 /// Finds the coordinator, which makes the offsets topic, and stays connected.
 pub(crate) fn coordinator(broker: &TestBroker) -> Client {
+    broker.await_coordinators();
     let mut client = broker.client();
     let found = client.call(&FindCoordinatorRequest { key: "any".to_owned(), ..Default::default() }, 3);
     assert_eq!(found.error_code, 0);

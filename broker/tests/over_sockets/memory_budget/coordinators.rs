@@ -3,12 +3,13 @@
 use pillion_wire::ErrorCode;
 use pillion_wire::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use pillion_wire::messages::{
-    DeleteGroupsRequest, FindCoordinatorRequest, InitProducerIdRequest, ListGroupsRequest, ListTransactionsRequest,
-    OffsetCommitRequest, ShareGroupHeartbeatRequest,
+    DeleteGroupsRequest, InitProducerIdRequest, ListTransactionsRequest, OffsetCommitRequest,
+    ShareGroupHeartbeatRequest,
 };
 
 use super::BUDGET;
 use crate::support::{Client, TestBroker, create_topic, eventually};
+use crate::transactions::producer::coordinator;
 
 const SETTINGS: [(&str, &str); 4] = [
     BUDGET,
@@ -16,18 +17,6 @@ const SETTINGS: [(&str, &str); 4] = [
     ("transaction.state.log.num.partitions", "2"),
     ("log.durability", "async"),
 ];
-
-/// A connection to a broker whose coordinators are loaded.
-fn connect(broker: &TestBroker) -> Client {
-    let mut client = broker.client();
-    for key_type in [0, 1] {
-        let request = FindCoordinatorRequest { key: "k".to_owned(), key_type, ..Default::default() };
-        eventually("finding the coordinator", || client.call(&request, 3).error_code == 0);
-    }
-    eventually("loading groups", || client.call(&ListGroupsRequest::default(), 4).error_code == 0);
-    eventually("loading ids", || client.call(&ListTransactionsRequest::default(), 0).error_code == 0);
-    client
-}
 
 fn commit(client: &mut Client, group: usize) -> i16 {
     let partitions =
@@ -48,7 +37,7 @@ fn init(client: &mut Client, id: usize) -> i16 {
 fn a_full_pool_refuses_new_groups_and_ids_across_a_restart_until_groups_are_deleted() {
     let directory = tempfile::tempdir().expect("a temporary directory can be created");
     let mut broker = TestBroker::start(directory.path(), &SETTINGS);
-    let mut client = connect(&broker);
+    let mut client = coordinator(&broker);
     create_topic(&mut client, "t", 1, &[]);
     assert_eq!(init(&mut client, 0), 0);
     let groups = (0..1_000).take_while(|group| commit(&mut client, *group) == 0).count();
@@ -58,7 +47,7 @@ fn a_full_pool_refuses_new_groups_and_ids_across_a_restart_until_groups_are_dele
         if is_restarted {
             broker.abandon();
             broker = TestBroker::start(directory.path(), &SETTINGS);
-            client = connect(&broker);
+            client = coordinator(&broker);
         }
         assert_eq!(commit(&mut client, groups), ErrorCode::InvalidCommitOffsetSize.code());
         assert_eq!(init(&mut client, ids), ErrorCode::PolicyViolation.code());
@@ -74,7 +63,7 @@ fn a_full_pool_refuses_new_groups_and_ids_across_a_restart_until_groups_are_dele
 fn a_refusal_names_the_ids_that_fill_the_pool_and_expired_ones_make_room() {
     let directory = tempfile::tempdir().expect("a temporary directory can be created");
     let broker = TestBroker::start(directory.path(), &SETTINGS);
-    let mut client = connect(&broker);
+    let mut client = coordinator(&broker);
     let ids = (0..1_000).take_while(|id| init(&mut client, *id) == 0).count();
     let join = ShareGroupHeartbeatRequest {
         group_id: "new".into(),
@@ -88,7 +77,7 @@ fn a_refusal_names_the_ids_that_fill_the_pool_and_expired_ones_make_room() {
 
     let broker =
         TestBroker::start(directory.path(), &[&SETTINGS[..], &[("transactional.id.expiration.ms", "1")]].concat());
-    let mut client = connect(&broker);
+    let mut client = coordinator(&broker);
     assert_eq!((init(&mut client, ids), client.call(&join, 1).error_code), (0, 0));
     let list = ListTransactionsRequest::default();
     eventually("the expiry of the new id", || client.call(&list, 0).transaction_states.is_empty());

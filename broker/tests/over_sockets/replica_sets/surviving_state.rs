@@ -71,12 +71,7 @@ fn a_consumer_groups_members_and_offsets_survive() {
 
     fail_over(&mut set);
     let (mut client, heartbeat) = (set.leader_client(), ConsumerGroupHeartbeatRequest { member_epoch, ..heartbeat });
-    // As a client does, it finds the coordinator again after either of these.
-    let retried = [ErrorCode::NotCoordinator, ErrorCode::CoordinatorLoadInProgress].map(ErrorCode::code);
-    let stayed = set.wait_for("loading", || {
-        client.call(&FindCoordinatorRequest::default(), 3);
-        Some(client.call(&heartbeat, 1)).filter(|it| !retried.contains(&it.error_code))
-    });
+    let stayed = client.call(&heartbeat, 1);
     assert_eq!((stayed.error_code, stayed.member_epoch), (0, member_epoch));
     assert_eq!(groups::fetch(&mut client, "readers", ("payments", topic_id), 0, 9).committed_offset, 42);
 }

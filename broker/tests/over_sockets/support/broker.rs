@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use pillion_broker::{
     Broker, BrokerConfig, BrokerObserver, DataDirectoryError, Disk, RealDisk, RunningBroker, StartError, StopError,
+    Unready,
 };
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -71,6 +72,12 @@ impl TestBroker {
     /// Looks at what it has counted.
     pub(crate) fn observer(&self) -> BrokerObserver {
         self.running.as_ref().expect("it runs until it is stopped").observer()
+    }
+
+    /// Waits until the group and transaction coordinators have read their logs, which a start does in the background.
+    pub(crate) fn await_coordinators(&self) {
+        let is_loading = |reason: &Unready| matches!(reason, Unready::Loading(_));
+        eventually("loading the coordinators", || !self.observer().unready().iter().any(is_loading));
     }
 
     /// Bytes of large requests it is receiving or working on.

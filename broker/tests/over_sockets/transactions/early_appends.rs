@@ -114,7 +114,6 @@ fn the_repeated_markers_of_a_classic_commit_do_not_commit_the_next_transaction()
     held.release();
     machine.lose_unsynced();
     let mut client = machine.start();
-    find_coordinator(&mut client);
     init(&mut client, ID, 5);
     assert_eq!(read_committed(&mut client, "t", 0), ["committed"]);
 }

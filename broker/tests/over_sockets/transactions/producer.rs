@@ -34,6 +34,7 @@ pub(crate) fn broker() -> (TestBroker, Client) {
 
 /// Finds the coordinator, which makes its topic, and stays connected.
 pub(crate) fn coordinator(broker: &TestBroker) -> Client {
+    broker.await_coordinators();
     let mut client = broker.client();
     find_coordinator(&mut client);
     client
