@@ -41,6 +41,7 @@ mod secured;
 mod securing;
 mod several_connectors;
 mod shop;
+mod sql_saga;
 mod tool_limits;
 mod trace;
 mod transactions;
