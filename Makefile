@@ -8,7 +8,7 @@ with = tests/peers/with.sh $(1) --
 with-if-asked = $(if $(filter-out 0 no false,$(PEERS)),$(call with,$(1)))
 
 .DEFAULT_GOAL := help
-.PHONY: help demo build test test-quick api test-needs test-portable lint lint-text soak format bench bench-compare bench-cdc bench-capture bench-tracing backlog build-bench kubernetes kubernetes-updates simulate simulate-replicas replica-faults fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances schema-registry mirror bench-features bench-replicas
+.PHONY: help demo build test test-quick api test-needs test-portable lint lint-text soak format bench bench-compare bench-cdc bench-capture bench-tracing backlog build-bench kubernetes kubernetes-updates simulate simulate-replicas replica-faults fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances schema-registry mirror bench-features bench-replicas bench-delivery test-balances
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:[^#]*## /\t/' | expand -t 22
@@ -93,6 +93,11 @@ bench-replicas: build-bench ## Benchmark a replica set beside three Apache Kafka
 	@$(call with,kafka) python3 tests/benchmarks/replicas.py $(BUILD)/release/pillion $(BENCH) --rounds $(or $(ROUNDS),3) \
 		$(if $(BEFORE),--before $(BEFORE)) $(if $(ONLY),--only $(ONLY))
 
+bench-delivery: ## Benchmark subscriptions and scheduled events beside Debezium and Kafka, COPY and plain outbox rows; needs root; ONLY="latency drain timers memory", ROUNDS=3, QUICK=1, PILLION=program
+	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
+	@$(call with,kafka debezium) tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/release/pillion) \
+		$(if $(filter-out 0 no false,$(QUICK)),--rounds 1 --scale 0.1) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(ONLY),--only $(ONLY))
+
 backlog: build-bench ## Write a large log under a memory limit, read it back and verify it; SIZE=18G
 	@$(BENCH) backlog --directory $(BUILD)/bench $(if $(SIZE),--size $(SIZE)) $(BACKLOG_FLAGS)
 
@@ -157,6 +162,12 @@ test-postgres: ## Fetch other PostgreSQL versions and run the connector's tests 
 test-setups: test-needs ## Run seeded writes, DDL, restarts and failovers on many PostgreSQL setups; SEEDS=0..300, JOBS=3, VERBOSE=1
 	$(CARGO) build --package pillion --package pillion-tests --bins
 	SEEDS="$(or $(SEEDS),0..300)" JOBS="$(JOBS)" VERBOSE="$(VERBOSE)" $(CARGO) test --package pillion-tests --test setups -- --nocapture
+
+test-balances: test-needs ## Check subscriptions and scheduled events under seeded kills and failovers; SEEDS=0..10, ROUNDS=3, ONLY=part of a name, PILLION=program; ON_KAFKA=1 uses Apache Kafka
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion --package pillion-tests --bins
+	SEEDS="$(or $(SEEDS),0..10)" ROUNDS="$(or $(ROUNDS),3)" PILLION="$(abspath $(PILLION))" ONLY= \
+		$(if $(filter-out 0 no false,$(ON_KAFKA)),$(call with,kafka)) $(CARGO) test --package pillion-tests --test balances -- \
+		--nocapture $(if $(filter-out 0 no false,$(ON_KAFKA)),--ignored) $(ONLY)
 
 cdc-on-kafka: ## Run the connector's crash tests with Apache Kafka as the broker, except a full disk; ONLY=name
 	$(CARGO) build --package pillion --package pillion-tests --bins
