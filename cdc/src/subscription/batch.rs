@@ -68,8 +68,7 @@ impl<'a> Batch<'a> {
         let (topic, key) = (Some(record.topic.as_bytes()), record.key.as_deref());
         let id = header(record, config.id_header.as_deref().unwrap_or("id")).filter(|id| !id.is_empty());
         let hash = match id.filter(|_| config.id_header.is_some()) {
-            // A tombstone may have the id of the deletion that it follows.
-            Some(id) => digest(&[topic, key, Some(id), record.value.as_ref().map(|_| &[][..])]),
+            Some(id) => event_hash(record, id),
             None => record_hash(record),
         };
         if !self.seen.insert(hash) {
@@ -77,9 +76,10 @@ impl<'a> Batch<'a> {
         }
         let id = id.and_then(text);
         let event_type = header(record, "type").or_else(|| header(record, "eventType")).and_then(text);
-        let pair = Pair::new(key, record.value.as_deref());
+        let pair = Pair::new(key, record.value.as_deref(), text);
         let headers = record.headers.iter().map(|Header { key, value }| (&**key, value.as_deref()));
-        let pairs: Vec<_> = headers.clone().map(|(key, value)| Pair::new(Some(key.as_bytes()), value)).collect();
+        let pairs: Vec<_> =
+            headers.clone().map(|(key, value)| Pair::new(Some(key.as_bytes()), value, header_text)).collect();
         let time_ms = u64::try_from(record.timestamp_ms).ok().filter(|time_ms| *time_ms < TIMESTAMP_MS_MAX);
         let mut context = Propagators::in_force().extract(headers).into_context();
         let span = tracer
@@ -134,7 +134,7 @@ impl<'a> Batch<'a> {
 }
 
 impl<'a> Pair<'a> {
-    fn new(key: Option<&'a [u8]>, value: Option<&'a [u8]>) -> Self {
+    fn new(key: Option<&'a [u8]>, value: Option<&'a [u8]>, text: fn(&[u8]) -> Option<&str>) -> Self {
         let encoded = |bytes: &[u8]| Cow::Owned(BASE64_STANDARD.encode(bytes));
         match (key.map(text), value.map(text)) {
             (Some(None), _) | (_, Some(None)) => {
@@ -159,6 +159,25 @@ pub(super) fn record_bytes(record: &ConsumedRecord) -> usize {
     let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, bytes::Bytes::len);
     let headers = record.headers.iter().map(|header| HEADER_OVERHEAD_BYTES + header.key.len() + length(&header.value));
     length(&record.key) + length(&record.value) + headers.sum::<usize>()
+}
+
+/// Identifies an event by its id. A database that has lost commits gives serial numbers and WAL positions out again, so
+/// those also need the same payload or commit time.
+fn event_hash(record: &ConsumedRecord, id: &[u8]) -> Uuid {
+    let time = record.timestamp_ms.to_be_bytes();
+    let is_change = id.iter().filter(|byte| !byte.is_ascii_hexdigit()).eq(b"/::");
+    let evidence = match record.value.as_deref() {
+        value if id.iter().all(u8::is_ascii_digit) => value,
+        _ if is_change => Some(&time[..]),
+        // A tombstone may have the id of the deletion that it follows.
+        value => value.map(|_| &[][..]),
+    };
+    digest(&[Some(record.topic.as_bytes()), record.key.as_deref(), Some(id), evidence])
+}
+
+/// JSON would escape each control character with six bytes.
+fn header_text(bytes: &[u8]) -> Option<&str> {
+    text(bytes).filter(|text| text.bytes().all(|byte| byte >= b' ' || byte.is_ascii_whitespace()))
 }
 
 fn digest(parts: &[Option<&[u8]>]) -> Uuid {

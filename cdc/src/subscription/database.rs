@@ -12,7 +12,7 @@ use tokio_postgres::types::{ToSql, Type};
 use super::config::SubscriptionConfig;
 use super::error::Result;
 use super::error::SubscriptionError::{Fatal, Unavailable};
-use super::schema::{self, COMMENT, FUNCTIONS, TABLES};
+use super::schema::{self, COMMENT, FUNCTIONS, SEQUENCE, TABLES};
 use crate::postgres::quoting::literal;
 use crate::postgres::{Control, ControlError, ask};
 
@@ -42,6 +42,7 @@ struct Object {
     name: String,
     comment: Option<String>,
     is_granted: bool,
+    lacks_key: bool,
 }
 
 impl<'a> Database<'a> {
@@ -62,6 +63,11 @@ impl<'a> Database<'a> {
                 )));
             }
             None => {}
+        }
+        // A restore creates the keys after it has loaded the rows.
+        if let Some(Object { name, .. }) = objects.iter().find(|object| object.lacks_key) {
+            let fix = "If the database is being restored, wait; otherwise add the key again";
+            return Err(Unavailable(format!("{}.{name} has no primary key. {fix}", table.schema)));
         }
         if let Some(denied) = objects.iter().find(|object| !object.is_granted) {
             let role: String = database.value("SELECT to_json(current_user)").await?;
@@ -103,9 +109,12 @@ impl<'a> Database<'a> {
         bounded(async { Ok(self.control.client().query_typed_one(query, parameters).await?) }).await
     }
 
-    async fn connect(config: &'a SubscriptionConfig) -> Result<Self> {
+    pub(super) async fn connect(config: &'a SubscriptionConfig) -> Result<Self> {
         let database = Self { control: bounded(Control::connect(&config.postgres)).await?, config };
-        match database.value::<String>("SELECT to_json(current_setting('server_encoding'))").await?.as_str() {
+        let query = "SELECT json_build_array(current_setting('server_encoding'), current_setting('transaction_read_only')::bool)";
+        let (encoding, is_read_only): (String, bool) = database.value(query).await?;
+        match encoding.as_str() {
+            _ if is_read_only => Err(Unavailable(format!("{} is read-only; connect to the primary", config.postgres))),
             "UTF8" => Ok(database),
             other => Err(Fatal(format!(
                 "database {} has the encoding {other}, which cannot store every event; use a database with UTF8",
@@ -132,17 +141,22 @@ impl<'a> Database<'a> {
             suffixes.iter().map(|suffix| literal(&format!("{}{suffix}", table.name))).collect::<Vec<_>>().join(", ")
         };
         let query = format!(
-            "SELECT name, comment, is_granted AND has_schema_privilege(n.oid, 'USAGE') AS is_granted FROM (
+            "SELECT name, comment, lacks_key, is_granted AND has_schema_privilege(n.oid, 'USAGE') AS is_granted FROM (
                 SELECT relname AS name, relnamespace AS namespace, obj_description(oid, 'pg_class') AS comment,
                     (SELECT bool_and(has_table_privilege(oid, p)) FROM unnest('{{select,insert,update,delete}}'::text[]) p)
-                    AS is_granted
+                    AS is_granted, NOT EXISTS (SELECT FROM pg_index WHERE indrelid = oid AND indisprimary) AS lacks_key
                 FROM pg_class WHERE relname IN ({})
                 UNION ALL
-                SELECT proname, pronamespace, NULL, proname NOT LIKE '%deliver' OR has_function_privilege(oid, 'EXECUTE')
+                SELECT proname, pronamespace, NULL, proname NOT LIKE '%deliver' OR has_function_privilege(oid, 'EXECUTE'), false
                 FROM pg_proc WHERE proname IN ({})
+                UNION ALL
+                SELECT relname, relnamespace, NULL,
+                    has_sequence_privilege(oid, 'UPDATE') AND has_sequence_privilege(oid, 'USAGE, SELECT'), false
+                FROM pg_class WHERE relkind = 'S' AND relname = {}
             ) o JOIN pg_namespace n ON n.oid = namespace WHERE nspname = {}",
             names(&TABLES),
             names(&FUNCTIONS),
+ names(&[SEQUENCE]),
             literal(&table.schema)
         );
         let objects: Vec<Object> = self.rows(&query).await?;

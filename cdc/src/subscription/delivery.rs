@@ -1,25 +1,25 @@
 //! Reads the partitions from their stored positions, and writes each poll's records in one statement.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use pillion_client::batches::{RecordsError, StreamError};
 use pillion_client::internal::{has_changed_source, is_start_occupied, positions};
-use pillion_client::{
-    Assignment, Client, ClientError, ConsumedRecord, Consumer, ConsumerConfig, ConsumerLimits, IsolationLevel, Offset,
-};
+use pillion_client::{Assignment, Client, ClientError, ConsumedRecord, Consumer, Offset};
 use pillion_trace_context::telemetry::{self, RecordTracer};
 use pillion_trace_context::{causes, conventions};
+use tokio::sync::Semaphore;
 
-use super::batch::{Batch, HEADER_OVERHEAD_BYTES, record_bytes, record_hash};
+use super::batch::{Batch, record_bytes, record_hash};
 use super::config::SubscriptionConfig;
+use super::database::Database;
 use super::error::{Result, SubscriptionError};
 use super::position::{Log, Position, Start};
+use super::reading::{self, POLL_TIMEOUT};
 use super::store::Store;
 
-const BATCH_RECORDS_MAX: u64 = 1000;
-const BATCH_BYTES: i32 = 512 << 10;
-const POLL_TIMEOUT: Duration = Duration::from_millis(250);
+const LARGE_BATCH_BYTES: usize = 768 << 10;
+/// A batch is copied several times on its way, so the subscriptions of a process write large ones in turn.
+static LARGE_BATCH: Semaphore = Semaphore::const_new(1);
 
 /// After an error it must be dropped, because its positions may differ from the stored ones.
 pub(super) struct Delivery<'a> {
@@ -52,19 +52,7 @@ impl<'a> Delivery<'a> {
         client: &Client,
         stored: Vec<(Log, Position)>,
     ) -> Result<Self> {
-        let mut consumer = client.consumer(ConsumerConfig {
-            fetch_max_bytes: BATCH_BYTES,
-            max_partition_fetch_bytes: BATCH_BYTES,
-            max_poll_records: BATCH_RECORDS_MAX.min(config.pending_max) as usize,
-            isolation_level: IsolationLevel::ReadCommitted,
-            ..ConsumerConfig::default()
-        });
-        let mut limits = ConsumerLimits::default();
-        limits.poll_bytes = BATCH_BYTES as usize;
-        limits.field_bytes = config.record_bytes_max;
-        limits.decoder_bytes = config.record_bytes_max.max(2 << 20) * 5;
-        limits.headers = Some(config.record_bytes_max / HEADER_OVERHEAD_BYTES);
-        consumer.set_limits(limits);
+        let mut consumer = reading::consumer(config, client);
         let assignment =
             |log: &Log| Assignment { topic: log.topic.clone(), partition: log.partition, start: Offset::Earliest };
         consumer.assign(stored.iter().map(|(log, _)| assignment(log)).collect()).await?;
@@ -108,7 +96,7 @@ impl<'a> Delivery<'a> {
         }
         match moved.is_empty() {
             true => self.store.check_token().await?,
-            false => drop(self.store.deliver(Batch::default(), &moved).await?),
+            false => drop(self.store.deliver(Batch::default(), &moved, None).await?),
         }
         Ok(self.partitions.iter().map(|partition| &partition.position))
     }
@@ -143,6 +131,9 @@ impl<'a> Delivery<'a> {
 
     /// If these are all the records of the poll (`is_whole`), the positions also pass the markers that follow them.
     async fn write(&mut self, records: &[(usize, &ConsumedRecord)], is_whole: bool) -> Result<Counts> {
+        let is_large = records.iter().map(|(_, record)| record_bytes(record)).sum::<usize>() > LARGE_BATCH_BYTES;
+        let temporary = if is_large { Some(Database::connect(self.config).await?) } else { None };
+        let _turn = if is_large { LARGE_BATCH.acquire().await.ok() } else { None };
         let (mut batch, mut last_records) = (Batch::default(), BTreeMap::new());
         for &(index, record) in records {
             batch.push(record, self.config, self.tracer.as_ref());
@@ -156,7 +147,7 @@ impl<'a> Delivery<'a> {
             position.last_hash = Some(record_hash(record).to_string());
         }
         let moved: Vec<_> = last_records.keys().map(|index| &self.partitions[*index].position).collect();
-        let delivered = self.store.deliver(batch, &moved).await? as u64;
+        let delivered = self.store.deliver(batch, &moved, temporary.as_ref()).await? as u64;
         Ok(Counts { delivered, duplicates: records.len() as u64 - delivered })
     }
 
@@ -194,7 +185,13 @@ impl<'a> Delivery<'a> {
     fn explain(&self, error: ClientError) -> SubscriptionError {
         let ClientError::Records { topic, partition, offset, source } = &error else { return error.into() };
         let may_be_too_large = match &**source {
-            RecordsError::Compression(error) => error.get_ref().is_some_and(|error| error.is::<StreamError>()),
+            RecordsError::Compression(cause) if cause.get_ref().is_some_and(|cause| cause.is::<StreamError>()) => {
+                let fix = format!(
+                    "Raise subscription.{}.max.record.bytes; a codec may use five times that",
+                    self.config.name
+                );
+                return SubscriptionError::Fatal(format!("{}. {fix}", causes::text(&error)));
+            }
             other => matches!(other, RecordsError::TooLarge(_) | RecordsError::MalformedRecord { .. }),
         };
         let cause = format!("cannot be read: {}", causes::text(&**source));

@@ -50,9 +50,11 @@ async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> R
         if matches!(state, SubscriptionState::Paused | SubscriptionState::Delivering | SubscriptionState::Full) {
             // Doctor and `subscription status` read the reason for a pause here.
             let (owner, error) = (database.name("_owner"), error.as_deref().map_or("NULL".to_owned(), literal));
-            database
-                .value::<()>(&format!("UPDATE {owner} SET error = {error} WHERE error IS DISTINCT FROM {error}"))
-                .await?;
+            let statement = format!(
+                "UPDATE {owner} SET error = {error}, seen_at = now()
+                 WHERE error IS DISTINCT FROM {error} OR seen_at IS NULL OR seen_at < now() - interval '20 seconds'"
+            );
+            database.value::<()>(&statement).await?;
         }
         // A subscription that is held up may have duplicates in its backlog.
         if state == SubscriptionState::Delivering || state == SubscriptionState::Full && !is_stuck {

@@ -12,6 +12,7 @@ mod maintenance;
 mod offsets;
 mod position;
 mod queue;
+mod reading;
 mod schema;
 mod session;
 mod status;

@@ -8,7 +8,7 @@ use serde::Serialize;
 use super::config::SubscriptionConfig;
 use super::database::Database;
 use super::error::Result;
-use super::position::Position;
+use super::reading::positions_at;
 use super::store::{self, Store};
 use super::topics::{self, Topics};
 
@@ -21,6 +21,8 @@ pub struct Offsets {
     pub missing_topics: Vec<String>,
     /// The reasons why it cannot deliver, each with its fix.
     pub problems: Vec<String>,
+    /// Whether a process has run it in the last minute.
+    pub is_running: bool,
 }
 
 /// A subscription's place in one partition.
@@ -46,7 +48,12 @@ pub async fn offsets(config: &SubscriptionConfig) -> Result<Offsets> {
     let topics = list_topics(&admin, &database).await?;
     let logs = topics.logs(&admin).await?;
     let positions = store::positions(&database).await?;
-    let mut offsets = Offsets { missing_topics: topics.missing(config), ..Offsets::default() };
+    let recent = format!(
+        "SELECT to_json(count(*) > 0) FROM {} WHERE seen_at > now() - interval '1 minute'",
+        database.name("_owner")
+    );
+    let is_running = database.value(&recent).await?;
+    let mut offsets = Offsets { missing_topics: topics.missing(), is_running, ..Offsets::default() };
     for log in logs {
         let position = positions.get(&(log.topic.clone(), log.partition));
         offsets.problems.extend(position.and_then(|it| it.start(&log, &config.name).err()).map(|it| it.to_string()));
@@ -85,7 +92,8 @@ pub async fn reset(
     mode: ResetMode,
 ) -> Result<Vec<Planned>> {
     let database = Database::open(config, false).await?;
-    let admin = topics::connect(config).await?.admin();
+    let client = topics::connect(config).await?;
+    let admin = client.admin();
     let mut logs = list_topics(&admin, &database).await?.logs(&admin).await?;
     logs.retain(|log| is_selected(&log.topic, log.partition));
     let positions = store::positions(&database).await?;
@@ -100,11 +108,12 @@ pub async fn reset(
         let planned = reset::plan(&admin, &logs[0].topic, target, IsolationLevel::ReadCommitted, &stored).await?;
         for log in logs {
             let Some(Some(plan)) = planned.get(log.partition as usize) else { continue };
-            moved.push(Position::at(log, plan.offset));
+            moved.push((log, plan.offset));
             plans.push(plan.clone());
         }
     }
     if mode != ResetMode::Preview && !moved.is_empty() {
+        let moved = positions_at(config, &client, &moved).await?;
         Store::open(&database).await?.0.reset(&moved, mode == ResetMode::MoveAndForget).await?;
     }
     Ok(plans)
@@ -116,5 +125,5 @@ async fn list_topics(admin: &Admin, database: &Database<'_>) -> Result<Topics> {
     if config.topics.is_empty() && config.pattern.is_none() {
         config.pattern = database.value(&format!("SELECT to_json(topics) FROM {}", database.name("_owner"))).await?;
     }
-    Topics::list(admin, &config).await
+    Topics::list(admin, &config, &store::positions(database).await?).await
 }

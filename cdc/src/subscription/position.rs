@@ -19,7 +19,7 @@ pub(super) struct Position {
     pub(super) next_offset: i64,
     /// The offset of the last delivered record, or the one before the start.
     pub(super) last_offset: i64,
-    /// `None` until a record has been delivered.
+    /// `None` if no record is known before the position.
     pub(super) last_hash: Option<String>,
     /// Whether no checkpoint matched. It is stored because the evidence disappears as the log grows.
     pub(super) diverged: bool,
@@ -28,6 +28,7 @@ pub(super) struct Position {
 /// An earlier position, all of whose later records are still remembered.
 #[derive(Debug, Deserialize)]
 pub(super) struct Checkpoint {
+    next_offset: i64,
     last_offset: i64,
     last_hash: Option<String>,
 }
@@ -82,9 +83,11 @@ impl Position {
             return stop(format!("topic {topic} was deleted and recreated, so undelivered events may be lost"), topic);
         }
         if self.diverged {
-            let cause = "was restored or truncated to a point before the subscription's oldest checkpoint, so events \
-                         that it does not remember may be delivered again";
-            return stop(format!("{topic}-{partition} {cause}"), &place);
+            return Err(SubscriptionError::Fatal(format!(
+                "{topic}-{partition} was restored or truncated to a point before the subscription's oldest checkpoint. \
+                 Run `pillion subscription reset {subscription} --topic {place} --to TIME --execute` with a time just \
+                 before that point. Later events are delivered again if they are older than deduplicate.retention.ms"
+            )));
         }
         if *next_offset < log.start {
             let gap = format!("offsets {next_offset} to {} of {topic}-{partition}", log.start - 1);
@@ -101,9 +104,13 @@ impl Position {
     /// only absent, as it is after compaction.
     pub(super) fn rewound(&self, checkpoint: Option<Checkpoint>, log: &Log, is_rewritten: bool) -> Self {
         match checkpoint {
+            // The rewritten records may be among the deleted ones, so this position reports a gap.
+            Some(Checkpoint { next_offset, .. }) if is_rewritten && next_offset < log.start => {
+                Self::at(log, next_offset)
+            }
             Some(Checkpoint { last_offset, .. }) if last_offset < log.start => Self::at(log, log.start),
-            Some(Checkpoint { last_offset, last_hash }) if last_hash.is_some() || !is_rewritten => {
-                Self { last_hash, ..Self::at(log, last_offset + 1) }
+            Some(Checkpoint { next_offset, last_offset, last_hash }) if last_hash.is_some() || !is_rewritten => {
+                Self { last_offset, last_hash, ..Self::at(log, next_offset) }
             }
             _ if is_rewritten => Self { diverged: true, ..self.clone() },
             _ => Self { last_hash: None, ..self.clone() },

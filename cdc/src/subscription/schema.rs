@@ -7,13 +7,15 @@ use crate::postgres::quoting::{identifier, literal};
 pub(super) const COMMENT: &str = "pillion: subscription, format 1";
 /// The suffixes of the tables' names.
 pub(super) const TABLES: [&str; 5] = ["", "_owner", "_offsets", "_checkpoints", "_ids"];
+/// The suffix that PostgreSQL gives to the sequence of `seq`.
+pub(super) const SEQUENCE: &str = "_seq_seq";
 /// The suffixes of the functions' names.
 pub(super) const FUNCTIONS: [&str; 3] = ["_take", "_fail", "_deliver"];
 
 /// Statements that can run in one transaction, and again. The grants for a role that is not given are comments.
 pub fn init_sql(table: &TableName, role: Option<&str>, worker_role: Option<&str>) -> String {
     let mut sql = include_str!("schema.sql").replace("{comment}", &literal(COMMENT));
-    sql = sql.replace("{channel}", &literal(&table.name));
+    sql = sql.replace("{channel}", &literal(&table.name)).replace("{sequence}", &literal(&object(table, SEQUENCE)));
     for suffix in TABLES.into_iter().chain(FUNCTIONS) {
         sql = sql.replace(&format!("{{table{suffix}}}"), &object(table, suffix));
     }
@@ -41,16 +43,18 @@ pub(super) fn object(table: &TableName, suffix: &str) -> String {
 }
 
 /// The privileges of pillion's role, or of the workers'.
-pub(super) fn grants(table: &TableName, role: &str, is_worker: bool) -> [String; 3] {
+pub(super) fn grants(table: &TableName, role: &str, is_worker: bool) -> Vec<String> {
     let (privileges, tables, functions) = match is_worker {
         true => ("SELECT, UPDATE, DELETE", &TABLES[..1], &FUNCTIONS[..2]),
         false => ("SELECT, INSERT, UPDATE, DELETE, TRUNCATE", &TABLES[..], &FUNCTIONS[2..]),
     };
     let list = |suffixes: &[&str]| suffixes.iter().map(|suffix| object(table, suffix)).collect::<Vec<_>>().join(", ");
     let role = identifier(role);
-    [
+    let mut grants = vec![
         format!("GRANT USAGE ON SCHEMA {} TO {role};", identifier(&table.schema)),
         format!("GRANT {privileges} ON {} TO {role};", list(tables)),
         format!("GRANT EXECUTE ON FUNCTION {} TO {role};", list(functions)),
-    ]
+    ];
+    grants.extend((!is_worker).then(|| format!("GRANT USAGE, UPDATE ON SEQUENCE {} TO {role};", list(&[SEQUENCE]))));
+    grants
 }

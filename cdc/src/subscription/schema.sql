@@ -27,7 +27,8 @@ CREATE TABLE IF NOT EXISTS {table_owner} (
     name     text NOT NULL,
     topics   text,
     token    bigint NOT NULL,
-    error    text
+    error    text,
+    seen_at  timestamptz
 );
 
 -- Each partition's position, with a hash of the last delivered record, which reveals a log that was rewritten.
@@ -47,6 +48,7 @@ CREATE TABLE IF NOT EXISTS {table_checkpoints} (
     topic       text,
     partition   integer,
     hour        timestamptz,
+    next_offset bigint NOT NULL,
     last_offset bigint NOT NULL,
     last_hash   uuid,
     stored_at   timestamptz NOT NULL DEFAULT now(),
@@ -106,7 +108,7 @@ BEGIN
         retry_at = clock_timestamp() + make_interval(secs => least(2 ^ least(e.attempts, 9), 300))
     WHERE e.seq = event_seq;
     IF NOT FOUND AND current_setting('pillion.has_taken', true) = 'on' THEN
-        RAISE 'this transaction has taken event %, and committing it would lose the event', event_seq
+        RAISE 'this transaction has taken an event, and committing it would lose the event'
             USING HINT = 'Roll back first, and then record the failure.';
     END IF;
     RETURN FOUND;
@@ -120,10 +122,12 @@ CREATE OR REPLACE FUNCTION {table_deliver}(
     payloads text[], encodings text[], header_lists text[], contexts text[], topic_names text[], partitions integer[],
     offsets bigint[], times timestamptz[], lanes bigint[]
 ) RETURNS bigint[]
-LANGUAGE plpgsql SET lock_timeout = '10s' SET jit = off SET plan_cache_mode = force_generic_plan AS $pillion$
+LANGUAGE plpgsql SET lock_timeout = '10s' SET enable_seqscan = off SET jit = off
+SET plan_cache_mode = force_generic_plan AS $pillion$
 DECLARE
     moved {table_offsets};
     duplicates bigint[];
+    issued bigint;
 BEGIN
     -- A crash loses the events together with their offsets, and a handler's commit flushes both.
     PERFORM set_config('synchronous_commit', 'off', true);
@@ -132,9 +136,9 @@ BEGIN
         RETURN NULL;
     END IF;
     FOR moved IN SELECT * FROM jsonb_populate_recordset(NULL::{table_offsets}, positions) LOOP
-        INSERT INTO {table_checkpoints} (topic, partition, hour, last_offset, last_hash)
+        INSERT INTO {table_checkpoints} (topic, partition, hour, next_offset, last_offset, last_hash)
         SELECT topic, partition, CASE WHEN last_hash IS NULL THEN '-infinity' ELSE date_trunc('hour', now()) END,
-            last_offset, last_hash
+            next_offset, last_offset, last_hash
         FROM {table_offsets} WHERE topic = moved.topic AND partition = moved.partition AND last_offset < moved.last_offset
         ON CONFLICT DO NOTHING;
         UPDATE {table_offsets}
@@ -147,6 +151,9 @@ BEGIN
     )
     SELECT ARRAY(SELECT array_position(hashes, hash) FROM remembered WHERE was_known) INTO duplicates;
     IF cardinality(duplicates) < cardinality(hashes) THEN
+        -- Logical replication copies the rows without the sequence, and new events must follow the waiting ones.
+        issued := coalesce(pg_sequence_last_value({sequence}), 0);
+        PERFORM setval({sequence}, max(seq)) FROM {table} WHERE seq > issued;
         INSERT INTO {table} (id, type, key, payload, encoding, headers, tracingspancontext, topic, partition,
             record_offset, record_time, lane)
         SELECT id, type, key, payload, encoding, headers::jsonb, context, topic, partition, record_offset, record_time, lane

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use pillion_client::{Admin, Client, CommittedOffset, GroupMetadata};
+use pillion_client::{Client, CommittedOffset, GroupMetadata};
 use pillion_trace_context::causes;
 use regex_lite::Regex;
 use tokio::time::{Instant, sleep};
@@ -15,6 +15,7 @@ use super::database::Database;
 use super::delivery::Delivery;
 use super::error::{Result, SubscriptionError};
 use super::position::{Log, Position};
+use super::reading::positions_at;
 use super::status::{SubscriptionState, SubscriptionStatus};
 use super::store::{Positions, Store};
 use super::topics::{self, Topics};
@@ -45,13 +46,20 @@ pub(super) async fn run(config: &SubscriptionConfig, status: &SubscriptionStatus
     // The logs are measured last, so that another process cannot have delivered past their ends.
     let (mut store, positions) = Store::open(database).await?;
     let admin = client.admin();
-    let topics = Topics::list(&admin, config).await?;
-    let missing = topics.missing(config);
+    let topics = Topics::list(&admin, config, &positions).await?;
+    let missing = topics.missing();
     if status.update(|it| std::mem::replace(&mut it.missing_topics, missing.clone())) != missing && !missing.is_empty()
     {
-        tracing::info!(topics = missing.join(","), "the subscription is waiting for topics that do not exist");
+        for topic in missing {
+            match positions.contains_key(&(topic.clone(), 0)) {
+                true => {
+                    tracing::warn!(topic, "a subscribed topic was deleted, with any events that were not delivered")
+                }
+                false => tracing::info!(topic, "the subscription is waiting for a topic that does not exist"),
+            }
+        }
     }
-    let stored = register(config, &admin, &mut store, positions, topics.logs(&admin).await?).await?;
+    let stored = register(config, &client, &mut store, positions, topics.logs(&admin).await?).await?;
     let delivery = Delivery::start(config, store, &client, stored).await?;
     let session = Session {
         config,
@@ -72,34 +80,35 @@ pub(super) async fn run(config: &SubscriptionConfig, status: &SubscriptionStatus
 /// end: any other partition was created since then, and all of its records are new.
 async fn register(
     config: &SubscriptionConfig,
-    admin: &Admin,
+    client: &Client,
     store: &mut Store<'_>,
     mut positions: Positions,
     logs: Vec<Log>,
 ) -> Result<Vec<(Log, Position)>> {
     let earlier = store.selection.replace(config.selection());
     let subscribed = earlier.as_deref().and_then(|pattern| Regex::new(pattern).ok());
-    let (mut all, mut added) = (Vec::with_capacity(logs.len()), Vec::new());
+    let mut starts = Vec::new();
     for logs in logs.chunk_by(|one, other| one.topic == other.topic) {
         let topic = &logs[0].topic;
         let ends = match config.starts_at_end && !subscribed.as_ref().is_some_and(|it| it.is_match(topic)) {
-            true => admin.list_stable_offsets(topic).await?,
+            true => client.admin().list_stable_offsets(topic).await?,
             false => Vec::new(),
         };
         for (index, log) in logs.iter().enumerate() {
-            let position = positions.remove(&(topic.clone(), log.partition)).unwrap_or_else(|| {
-                let position =
-                    Position::at(log, ends.get(index).and_then(|end| end.offset).unwrap_or(log.start).min(log.end));
-                added.push(position.clone());
-                position
-            });
-            all.push((log.clone(), position));
+            if !positions.contains_key(&(topic.clone(), log.partition)) {
+                starts.push((log, ends.get(index).and_then(|end| end.offset).unwrap_or(log.start).min(log.end)));
+            }
         }
     }
+    let added = positions_at(config, client, &starts).await?;
     if !added.is_empty() || earlier != store.selection {
         store.replace(&added).await?;
     }
-    Ok(all)
+    positions.extend(added.into_iter().map(|it| ((it.topic.clone(), it.partition), it)));
+    Ok(logs
+        .into_iter()
+        .filter_map(|log| positions.remove(&(log.topic.clone(), log.partition)).map(|it| (log, it)))
+        .collect())
 }
 
 impl Session<'_> {
@@ -142,7 +151,7 @@ impl Session<'_> {
         loop {
             sleep(interval).await;
             let started = Instant::now();
-            if Topics::list(&self.client.admin(), self.config).await? != *topics {
+            if topics.have_changed(&self.client.admin()).await? {
                 self.topics_changed.cancel();
             }
             // A large cluster is listed less often.

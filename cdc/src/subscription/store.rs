@@ -34,7 +34,7 @@ impl<'a> Store<'a> {
     pub(super) async fn open(database: &'a Database<'a>) -> Result<(Self, Positions)> {
         let (owner, name) = (database.name("_owner"), literal(&database.config.name));
         let claim = format!(
-            "INSERT INTO {owner} (name, token) VALUES ({name}, {}) ON CONFLICT DO NOTHING;
+            "INSERT INTO {owner} (name, token) VALUES ({name}, {}) ON CONFLICT (only_row) DO NOTHING;
              SELECT json_build_array(token, topics) FROM {owner} WHERE name = {name}",
             rand::random::<i64>()
         );
@@ -45,12 +45,18 @@ impl<'a> Store<'a> {
     }
 
     /// Inserts the events and advances the positions. Returns the number of events that were not duplicates.
-    pub(super) async fn deliver(&mut self, batch: Batch<'_>, positions: &[&Position]) -> Result<usize> {
+    /// A connection never shrinks its buffers, so a large batch uses a `temporary` one.
+    pub(super) async fn deliver(
+        &mut self,
+        batch: Batch<'_>,
+        positions: &[&Position],
+        temporary: Option<&Database<'_>>,
+    ) -> Result<usize> {
         let (old, new, positions) = (self.token, rand::random::<i64>(), Json(positions));
         let mut parameters: Vec<(&(dyn ToSql + Sync), Type)> =
             vec![(&old, Type::INT8), (&new, Type::INT8), (&positions, Type::JSONB)];
         parameters.extend(batch.columns());
-        let duplicates = self.database.call(&self.deliver, &parameters).await.and_then(|row| {
+        let duplicates = temporary.unwrap_or(self.database).call(&self.deliver, &parameters).await.and_then(|row| {
             row.try_get::<_, Option<Vec<i64>>>(0).map_err(ControlError::from)?.ok_or(SubscriptionError::Fenced)
         });
         self.token = new;
@@ -60,7 +66,7 @@ impl<'a> Store<'a> {
     /// Replaces positions and the selection, and deletes the checkpoints that do not lead to those positions.
     pub(super) async fn replace(&mut self, positions: &[Position]) -> Result<()> {
         let token = rand::random();
-        let statement = self.replacement(positions, &format!("token = {}", self.token), token);
+        let statement = self.replacement(positions, false, token);
         self.token = token;
         self.database.value::<Option<bool>>(&statement).await?.map(drop).ok_or(SubscriptionError::Fenced)
     }
@@ -73,7 +79,7 @@ impl<'a> Store<'a> {
         if forgets_ids {
             statements.push_str(&format!("TRUNCATE {checkpoints}, {ids};"));
         }
-        statements.push_str(&self.replacement(positions, "true", rand::random()));
+        statements.push_str(&self.replacement(positions, true, rand::random()));
         self.database.value::<bool>(&statements).await.map(drop)
     }
 
@@ -98,7 +104,9 @@ impl<'a> Store<'a> {
         self.database.value(&query).await
     }
 
-    fn replacement(&self, positions: &[Position], condition: &str, token: i64) -> String {
+    /// A reset deletes all checkpoints of its partitions, so that no rewind delivers what it has skipped.
+    fn replacement(&self, positions: &[Position], is_reset: bool, token: i64) -> String {
+        let condition = format!("{is_reset} OR token = {}", self.token);
         let [owner, offsets, checkpoints] = ["_owner", "_offsets", "_checkpoints"].map(|it| self.database.name(it));
         let positions = literal(&serde_json::to_string(positions).expect("positions can be serialized"));
         let selection = self.selection.as_deref().map_or("NULL".to_owned(), literal);
@@ -111,7 +119,7 @@ impl<'a> Store<'a> {
                 RETURNING *),
              outdated AS (
                 DELETE FROM {checkpoints} c USING moved m WHERE (c.topic, c.partition) = (m.topic, m.partition)
-                    AND (m.last_hash IS NULL OR c.last_offset >= m.last_offset))
+                    AND ({is_reset} OR m.last_hash IS NULL OR c.last_offset >= m.last_offset))
              SELECT 'true' FROM fence"
         )
     }

@@ -1,6 +1,6 @@
 //! The subscribed topics as the cluster has them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use pillion_client::{Admin, Client, ClientConfig, Offset};
@@ -10,6 +10,7 @@ use uuid::Uuid;
 use super::config::SubscriptionConfig;
 use super::error::{Result, SubscriptionError};
 use super::position::Log;
+use super::store::Positions;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -24,40 +25,53 @@ pub(super) async fn connect(config: &SubscriptionConfig) -> Result<Client> {
     Ok(Client::connect(config).await?)
 }
 
-/// The id and the partition count of each subscribed topic that exists.
-#[derive(PartialEq, Eq)]
-pub(super) struct Topics(BTreeMap<String, (Uuid, usize)>);
+pub(super) struct Topics {
+    /// Those that are named or have been read before. They are requested by name, because a listing hides a missing ACL.
+    expected: Vec<String>,
+    pattern: Option<Regex>,
+    existing: Existing,
+}
+
+/// The id and the partition count of each topic.
+type Existing = BTreeMap<String, (Uuid, usize)>;
 
 impl Topics {
-    pub(super) async fn list(admin: &Admin, config: &SubscriptionConfig) -> Result<Self> {
-        let mut names = Vec::new();
-        if !config.topics.is_empty() {
-            let ids = admin.topic_ids(&config.topics).await?;
-            names.extend(config.topics.iter().zip(ids).filter_map(|(name, id)| id.map(|_| name.clone())));
-        }
-        // Unlike a listing, a description reports a missing ACL.
+    pub(super) async fn list(admin: &Admin, config: &SubscriptionConfig, positions: &Positions) -> Result<Self> {
+        let pattern = Regex::new(&config.selection())
+            .map_err(|error| SubscriptionError::Fatal(format!("topics.pattern cannot be used: {error}")))?;
+        let read = positions.keys().map(|(topic, _)| topic).filter(|topic| pattern.is_match(topic));
+        let expected = read.chain(&config.topics).collect::<BTreeSet<_>>().into_iter().cloned().collect();
+        let topics = Self { expected, pattern: config.pattern.is_some().then_some(pattern), existing: Existing::new() };
+        Ok(Self { existing: topics.find(admin).await?, ..topics })
+    }
+
+    pub(super) async fn have_changed(&self, admin: &Admin) -> Result<bool> {
+        Ok(self.find(admin).await? != self.existing)
+    }
+
+    /// The expected topics that do not exist.
+    pub(super) fn missing(&self) -> Vec<String> {
+        self.expected.iter().filter(|name| !self.existing.contains_key(*name)).cloned().collect()
+    }
+
+    async fn find(&self, admin: &Admin) -> Result<Existing> {
+        let ids = if self.expected.is_empty() { Vec::new() } else { admin.topic_ids(&self.expected).await? };
+        let names: Vec<_> = self.expected.iter().zip(ids).filter_map(|(name, id)| id.map(|_| name.clone())).collect();
         let named = admin.describe_topics(&names).await?.into_iter();
-        let mut topics: BTreeMap<_, _> = named.map(|it| (it.name, (it.topic_id, it.partitions.len()))).collect();
-        if config.pattern.is_some() {
-            let pattern = Regex::new(&config.selection())
-                .map_err(|error| SubscriptionError::Fatal(format!("topics.pattern cannot be used: {error}")))?;
+        let mut topics: Existing = named.map(|it| (it.name, (it.topic_id, it.partitions.len()))).collect();
+        if let Some(pattern) = &self.pattern {
             let listed = admin.list_topics().await?.into_iter();
             let matching =
                 listed.filter(|it| !it.is_internal && !it.name.starts_with("__") && pattern.is_match(&it.name));
             topics.extend(matching.map(|it| (it.name, (it.topic_id, it.partitions as usize))));
         }
-        Ok(Self(topics))
-    }
-
-    /// The named topics that do not exist.
-    pub(super) fn missing(&self, config: &SubscriptionConfig) -> Vec<String> {
-        config.topics.iter().filter(|name| !self.0.contains_key(*name)).cloned().collect()
+        Ok(topics)
     }
 
     /// All partitions, sorted by topic and index.
     pub(super) async fn logs(&self, admin: &Admin) -> Result<Vec<Log>> {
         let mut logs = Vec::new();
-        for (topic, &(topic_id, count)) in &self.0 {
+        for (topic, &(topic_id, count)) in &self.existing {
             let starts = admin.list_offsets(topic, Offset::Earliest).await?;
             let ends = admin.list_offsets(topic, Offset::Latest).await?;
             if starts.len() != count || ends.len() != count {

@@ -57,8 +57,8 @@ macro_rules! page_tests {
 
 page_tests! {
     readme clients commands comparison configuration connector debezium deployment failover getting_started kafka limits
-    monitoring operations outbox performance postgres queues replica_sets saga security storage tables testing tracing
-    troubleshooting
+    monitoring operations outbox performance postgres queues replica_sets saga scheduled_events security storage
+    subscriptions tables testing tracing troubleshooting
 }
 
 fn path_of(test: &str) -> String {

@@ -95,7 +95,8 @@ async fn a_restore_before_the_oldest_checkpoint_stops_delivery() -> Result<()> {
     scene.produce("f").await?;
 
     let running = scene.subscribe(&[])?;
-    scene.follow_advice(&running, "before the subscription's oldest checkpoint").await?;
+    running.log_with("--topic orders:0 --to TIME").await?;
+    scene.command("reset billing --topic orders:0 --to 2020-01-01T00:00:00Z --execute").succeed().await?;
     scene.until_received("a b c d e f").await
 }
 
@@ -194,8 +195,42 @@ async fn two_hundred_partitions_continue_after_a_restart() -> Result<()> {
 async fn one_partitions_backlog_does_not_starve_another() -> Result<()> {
     let scene = Scene::start().await?;
     scene.broker.cli("topic create orders -p 2").succeed().await?;
-    let large = |partition| ProducerRecord { partition: Some(partition), ..record(&"x".repeat(600_000)) };
+    let large = |partition| ProducerRecord { partition: Some(partition), ..record(&"x".repeat(900_000)) };
     scene.send([0, 0, 0, 0, 0, 0, 0, 0, 1].map(large).into(), Compression::None).await?;
     let _running = scene.subscribe(&[])?;
     scene.until("SELECT seq < 5 FROM received_events WHERE partition = 1", "t").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_is_noticed_after_a_reset_and_after_a_deletion() -> Result<()> {
+    for (is_reset, expected) in [(true, "oldest checkpoint"), (false, "were deleted")] {
+        let mut scene = Scene::start().await?;
+        scene.produce("a").await?;
+        let backup = back_up(&mut scene).await?;
+        scene.produce("b c d").await?;
+        let mut running = scene.subscribe(&[])?;
+        scene.until_received("a b c d").await?;
+        running.terminate().await?;
+        if is_reset {
+            scene.command("reset billing --all-topics --to end --execute").succeed().await?;
+        }
+        restore(&mut scene, &backup).await?;
+        scene.produce("e f g h").await?;
+        scene.broker.cli("topic records delete orders --partition 0 --before 2").succeed().await?;
+        let error = scene.configured("cdc", &["on.failure=stop"]).fail().await?;
+        assert!(error.contains(expected), "{error}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_topic_that_disappears_from_a_pattern_is_reported() -> Result<()> {
+    let scene = Scene::start().await?;
+    let running = scene.subscribe(&["topics=", "topics.pattern=ord.*"])?;
+    scene.produce("a").await?;
+    scene.until_received("a").await?;
+    scene.broker.cli("topic delete orders").succeed().await?;
+    running.log_with("a subscribed topic was deleted").await?;
+    assert_eq!(scene.command("status billing --json").json().await?[0]["missingTopics"][0], "orders");
+    Ok(())
 }

@@ -68,19 +68,19 @@ async fn an_oversized_record_stops_delivery_until_it_is_skipped_or_the_limit_is_
 #[tokio::test(flavor = "multi_thread")]
 async fn an_event_is_delivered_once_until_its_id_is_forgotten() -> Result<()> {
     let scene = Scene::start().await?;
-    scene.produce("a1#1 a2#1 b1#1 c c").await?;
+    scene.produce("a1#e1 a2#e1 b1#e1 c c").await?;
     let mut running = scene.subscribe(&[])?;
     scene.until_received("a1 b1 c c").await?;
     scene.database.batch_execute("DELETE FROM received_events").await?;
     scene.command("reset billing --all-topics --to start --execute").succeed().await?;
-    scene.produce("a3#1 a4#2").await?;
+    scene.produce("a3#e1 a4#e2").await?;
     scene.until_received("a4").await?;
     scene.command("reset billing --topic orders --to 4 --forget-ids --execute").succeed().await?;
     scene.until_received("a4 c a3 a4").await?;
     running.terminate().await?;
 
     let _running = scene.subscribe(&["deduplicate.retention.ms=1000", "deduplicate.header=none"])?;
-    scene.produce("a5#2 a6#2").await?;
+    scene.produce("a5#e2 a6#e2").await?;
     scene.until_received("a4 c a3 a4 a5 a6").await?;
     scene.until("SELECT 1 FROM received_events_ids UNION SELECT 1 FROM received_events_checkpoints", "").await
 }
@@ -89,12 +89,23 @@ async fn an_event_is_delivered_once_until_its_id_is_forgotten() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_stored_hashes_follow_format_1() -> Result<()> {
     let scene = Scene::start().await?;
-    scene.send(vec![ProducerRecord { timestamp_ms: Some(5), ..record("a1#7") }], Compression::None).await?;
+    scene.send(vec![ProducerRecord { timestamp_ms: Some(5), ..record("a1#e7") }], Compression::None).await?;
     let _running = scene.subscribe(&[])?;
     let query = r"CREATE OR REPLACE FUNCTION h(VARIADIC parts bytea[]) RETURNS text LANGUAGE sql AS
             $$ SELECT left(encode(sha256(string_agg(int4send(length(p)) || p, '')), 'hex'), 32) FROM unnest(parts) p $$;
-        SELECT hash = h('orders', 'a', '7', '')::uuid, lane = ('x' || h('orders', 'a'))::bit(64)::bigint,
-            last_hash = h('orders', int8send(0) || int8send(0) || int8send(5), 'a', 'a1', '7')::uuid
+        SELECT hash = h('orders', 'a', 'e7', '')::uuid, lane = ('x' || h('orders', 'a'))::bit(64)::bigint,
+            last_hash = h('orders', int8send(0) || int8send(0) || int8send(5), 'a', 'a1', 'e7')::uuid
         FROM received_events, received_events_ids, received_events_offsets";
     scene.until(query, "t t t").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reused_serial_number_or_wal_position_is_a_new_event() -> Result<()> {
+    let scene = Scene::start().await?;
+    let records = [("a1#7", 1), ("a1#7", 2), ("a2#7", 2), ("b1#0/1A:3:0", 1), ("b2#0/1A:3:0", 1), ("b3#0/1A:3:0", 2)];
+    let now = std::time::UNIX_EPOCH.elapsed()?.as_millis() as i64;
+    let records = records.map(|(word, time)| ProducerRecord { timestamp_ms: Some(now + time), ..record(word) });
+    scene.send(records.into(), Compression::None).await?;
+    let _running = scene.subscribe(&[])?;
+    scene.until_received("a1 a2 b1 b3").await
 }

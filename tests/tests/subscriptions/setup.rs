@@ -76,3 +76,24 @@ async fn settings_are_checked_and_shown_without_secrets() -> Result<()> {
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_is_waited_for_and_a_lost_sequence_reorders_nothing() -> Result<()> {
+    let scene = Scene::start().await?;
+    assert!(scene.command("status billing").succeed().await?.contains("no process has run it"));
+    scene
+        .database
+        .batch_execute("ALTER TABLE received_events_owner DROP CONSTRAINT received_events_owner_pkey")
+        .await?;
+    scene.produce("a1 a2").await?;
+    let running = scene.subscribe(&[])?;
+    running.log_with("has no primary key").await?;
+    scene.database.batch_execute("ALTER TABLE received_events_owner ADD PRIMARY KEY (only_row)").await?;
+    scene.until_received("a1 a2").await?;
+    scene
+        .database
+        .batch_execute("SELECT received_events_take(); ALTER TABLE received_events ALTER seq RESTART")
+        .await?;
+    scene.produce("a3").await?;
+    scene.until_received("a2 a3").await
+}

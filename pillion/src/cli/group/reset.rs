@@ -70,6 +70,9 @@ pub(super) struct ResetOffsets {
 
 impl ResetOffsets {
     pub(super) async fn execute(self) -> Result<()> {
+        if let Some(name) = self.group.strip_prefix("pillion-subscription-") {
+            bail!("this group has only a copy of a subscription's offsets; use `pillion subscription reset {name}`");
+        }
         let client = self.cluster.connect().await?;
         let admin = client.admin();
         let lag = self.group(&admin).await?;

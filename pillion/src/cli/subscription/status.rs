@@ -101,9 +101,23 @@ impl Inspection {
             _ => ("handlers", Verdict::Passed, "no event is failing".to_owned()),
         });
         match &self.offsets {
-            Some(Ok(Offsets { partitions, missing_topics, problems })) => {
+            Some(Ok(Offsets { partitions, missing_topics, problems, is_running })) => {
+                if !is_running {
+                    findings.push((
+                        "delivery",
+                        Verdict::Warning,
+                        "no process has run it in the last minute".to_owned(),
+                    ));
+                }
+                if partitions.is_empty() && missing_topics.is_empty() {
+                    findings.push((
+                        "topics",
+                        Verdict::Warning,
+                        "no topic matches; check the pattern and the ACLs".to_owned(),
+                    ));
+                }
                 let missing =
-                    |topic| ("topics", Verdict::Warning, format!("{topic} does not exist yet; check its name"));
+                    |topic| ("topics", Verdict::Warning, format!("{topic} has not been created, or was deleted"));
                 findings.extend(missing_topics.iter().map(missing));
                 findings.extend(problems.iter().map(|problem| ("offsets", Verdict::Failed, problem.clone())));
                 if problems.is_empty() {
