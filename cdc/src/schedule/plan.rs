@@ -13,6 +13,8 @@ pub(super) struct Plan {
     pub(super) outbox: OutboxTable,
     /// The columns that are copied.
     pub(super) columns: Vec<String>,
+    /// The expression for each of them.
+    pub(super) values: Vec<String>,
     /// Whether one of them selects the outbox's partition.
     pub(super) selects_partition: bool,
     /// An SQL condition: whether the catalog rows that the plan rests on are unchanged.
@@ -37,8 +39,8 @@ impl Plan {
 
     async fn read(client: &Client, config: &ConnectorConfig, table: &TableName) -> Result<Plan, ScheduleError> {
         let outbox = published_outbox(client, config, table).await?;
-        let (columns, selects_partition, is_current, warnings) = Default::default();
-        let mut plan = Plan { table: table.clone(), outbox, columns, selects_partition, is_current, warnings };
+        let (columns, values, selects_partition, is_current, warnings) = Default::default();
+        let mut plan = Plan { table: table.clone(), outbox, columns, values, selects_partition, is_current, warnings };
         plan.check_access(client).await?;
         plan.match_columns(client, config).await?;
         plan.check_indexes(client).await?;
@@ -107,9 +109,16 @@ impl Plan {
             scheduled::is_assigned(config)
         );
         let partitioned = array(self.outbox.members.iter().filter(|one| one.is_partitioned).map(|one| one.oid));
+        let mut unfilled = Vec::new();
         for row in client.query(&query, &[&outbox.quoted(), &partitioned]).await? {
             let (column, type_name): (String, &str) = (row.try_get(0)?, row.try_get(1)?);
-            if row.try_get(2)? || OWN_COLUMNS.contains(&column.as_str()) {
+            if row.try_get(2)? {
+                offered.retain(|other| *other != column);
+                continue;
+            }
+            if OWN_COLUMNS.contains(&column.as_str()) {
+                self.warnings
+                    .push(format!("column {column} of {outbox} gets its default, because {table} uses that name"));
                 continue;
             }
             let missing = format!(
@@ -119,16 +128,32 @@ impl Plan {
             );
             if offered.contains(&column) {
                 self.selects_partition |= row.try_get::<_, bool>(4)?;
+                let is_record_time = router.event_timestamp.as_ref() == Some(&column);
+                self.values.push(
+                    release_time(type_name)
+                        .filter(|_| is_record_time)
+                        .map_or_else(|| identifier(&column), str::to_owned),
+                );
                 self.columns.push(column);
             } else if essential.contains(&&column) {
                 return Err(not_ready(missing));
             } else if !row.try_get::<_, bool>(3)? {
-                self.warnings.push(missing);
+                self.warnings.push(missing.clone());
+                unfilled.push(missing);
+            } else if !type_name.starts_with("timestamp") && !["date", "xid8"].contains(&type_name) {
+                unfilled.push(missing);
             }
         }
-        self.warnings.extend(offered.iter().filter(|column| !self.columns.contains(column)).map(|column| {
-            format!("column {column} of table {table} is not copied, because {outbox} lacks it or assigns it")
-        }));
+        // A column that was renamed in only one table would lose its values.
+        if let Some(missing) = unfilled.pop().filter(|_| offered.len() > self.columns.len()) {
+            return Err(not_ready(missing));
+        }
+        self.warnings.extend(
+            offered
+                .iter()
+                .filter(|column| !self.columns.contains(column))
+                .map(|column| format!("column {column} of table {table} is not copied, because {outbox} lacks it")),
+        );
         Ok(())
     }
 
@@ -176,7 +201,7 @@ async fn published_outbox(
     let (outbox, exists) = scheduled::destination(client, config, table, &catalog).await?;
     if !exists {
         return Err(not_ready(format!(
-            "table {table} does not exist. Run `pillion outbox init --scheduled={table} --apply`, or correct schedule.table"
+            "table {table} does not exist. Run `pillion outbox init --scheduled={table} --apply` with the connector's other flags and settings, or correct schedule.table"
         )));
     }
     catalog.tables.retain(|one| *one.name() == outbox);
@@ -189,6 +214,17 @@ async fn published_outbox(
     match failures.first() {
         Some(failure) => Err(not_ready(failure)),
         None => catalog.tables.pop().ok_or_else(|| not_ready(preflight::CheckFailure::NoTable { table: outbox })),
+    }
+}
+
+/// The value of the column with the record's timestamp. With the time of scheduling, retention could delete a long timer
+/// as soon as it is published.
+fn release_time(type_name: &str) -> Option<&'static str> {
+    match type_name {
+        "bigint" => Some("(extract(epoch FROM now()) * 1000)::bigint"),
+        _ if !type_name.starts_with("timestamp") => None,
+        _ if type_name.ends_with("without time zone") => Some("now() AT TIME ZONE 'UTC'"),
+        _ => Some("now()"),
     }
 }
 

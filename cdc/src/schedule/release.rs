@@ -67,9 +67,10 @@ pub(super) async fn retry_unpartitioned(client: &Client, plan: &Plan) -> Result<
 /// Moves the locked rows at `positions`. Returns the numbers of rows that were inserted, and that pass the row filter.
 fn move_rows(plan: &Plan, positions: &str) -> String {
     let columns = plan.columns.iter().map(|column| identifier(column)).collect::<Vec<_>>().join(", ");
+    let values = plan.values.join(", ");
     format!(
         "WITH due AS (DELETE FROM {} WHERE ctid = ANY ({positions}) RETURNING *),
-        moved (passes) AS (INSERT INTO {} ({columns}) SELECT {columns} FROM due ORDER BY deliver_at, seq RETURNING {})
+        moved (passes) AS (INSERT INTO {} ({columns}) SELECT {values} FROM due ORDER BY deliver_at, seq RETURNING {})
       SELECT count(*), count(*) FILTER (WHERE passes) FROM moved",
         plan.table.quoted(),
         plan.outbox.name().quoted(),

@@ -167,7 +167,7 @@ BEGIN
         OR (atthasdef AND atttypid = ANY ('{{timestamptz,timestamp,date,xid8}}'::regtype[]))
         OR {is_assigned})
     LOOP
-      EXECUTE format('ALTER TABLE %s DROP COLUMN %I', {name}, assigned);
+      EXECUTE 'ALTER TABLE ' || {name} || ' DROP COLUMN ' || quote_ident(assigned);
     END LOOP;
     ALTER TABLE {quoted}
       ADD deliver_at   timestamptz NOT NULL CHECK (isfinite(deliver_at)),
@@ -211,7 +211,7 @@ BEGIN
   GRANT INSERT ON {} TO {grantee};
   FOR used IN {}
   LOOP
-    EXECUTE format('GRANT USAGE ON SEQUENCE %s TO %I', used, {});
+    EXECUTE 'GRANT USAGE ON SEQUENCE ' || used || ' TO ' || quote_ident({});
   END LOOP;
 END",
         table.quoted(),

@@ -163,8 +163,12 @@ impl Arguments {
 fn add_saga_defaults(layers: &mut Layers) {
     let tables = layers.value(config::TABLE_INCLUDE_LIST).unwrap_or("outbox");
     let first = tables.split(',').next().unwrap_or_default().trim().to_owned();
+    let is_taken = tables.contains("scheduled_events");
     // A pattern names no table whose columns could be copied.
-    if !layers.has(config::SCHEDULE_TABLE) && first.chars().all(|it| it.is_alphanumeric() || "._".contains(it)) {
+    if !is_taken
+        && !layers.has(config::SCHEDULE_TABLE)
+        && first.chars().all(|it| it.is_alphanumeric() || "._".contains(it))
+    {
         layers.add_default(config::SCHEDULE_TABLE, "public.scheduled_events");
         layers.add_default(config::SCHEDULE_OUTBOX_TABLE, &first);
     }

@@ -79,3 +79,23 @@ async fn contradictory_settings_are_refused_before_anything_is_created() -> Resu
     assert_eq!(psql(&server, "select count(*) from pg_stat_user_tables").await?.trim(), "0");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_event_gets_the_time_of_its_release_and_waits_for_a_half_done_rename() -> Result<()> {
+    let server = Server::start().await?;
+    let source = format!("--postgres {}", server.url());
+    Pillion::new(&format!("outbox init --apply {source}")).succeed().await?;
+    psql(&server, "alter table outbox add at timestamp, add tenant text default 'main'").await?;
+    let source = format!("{source} --set schedule.table=later --set table.field.event.timestamp=at");
+    Pillion::new(&format!("outbox init --scheduled --apply {source}")).succeed().await?;
+    let changes = "insert into later (id, aggregatetype, aggregateid, type, at, tenant, deliver_at)
+        values (gen_random_uuid(), 'order', '1', 'TimedOut', now() - interval '30 days', 'acme', now());
+        alter table outbox rename tenant to customer";
+    psql(&server, changes).await?;
+    let running = Pillion::server(&format!("run {source}")).start().await?;
+    running.log_with("lacks column customer").await?;
+    psql(&server, "alter table later rename tenant to customer").await?;
+    running.cli("consume outbox.event.order --wait --count 1").succeed().await?;
+    assert_eq!(psql(&server, "select customer, at > now() - interval '1 day' from outbox").await?.trim(), "acme|t");
+    Ok(())
+}

@@ -54,10 +54,9 @@ pub(super) struct Init {
         long,
         value_name = "[SCHEMA.]TABLE",
         num_args = 0..=1,
-        default_missing_value = "public.scheduled_events",
         require_equals = true
     )]
-    scheduled: Option<TableName>,
+    scheduled: Option<Option<TableName>>,
     /// Create a consumer's inbox instead: the table of the events that it has processed [default: public.inbox]
     #[arg(
         long,
@@ -131,7 +130,8 @@ impl Init {
                     Some(table) => vec![apply_inbox(&config, table).await?],
                     None => apply(&config, &setup).await?,
                 };
-                let hint = |table| format!("Add --set schedule.table={table} to release scheduled events.");
+                let hint =
+                    |_| "The connector releases scheduled events only if schedule.table names their table.".to_owned();
                 summary.extend(self.scheduled.as_ref().map(hint));
                 text = summary.iter().map(|line| escaped(line) + "\n").collect();
                 Ok(())
@@ -168,8 +168,10 @@ impl Init {
                 layers.add_default(POSTGRES_URL, crate::config::NO_DATABASE);
             }
             self.source.add_to(layers);
-            if let Some(table) = &self.scheduled {
-                layers.add_flag("--scheduled", "schedule.table", table.to_string());
+            match &self.scheduled {
+                Some(Some(table)) => layers.add_flag("--scheduled", "schedule.table", table.to_string()),
+                Some(None) => layers.add_default("schedule.table", "public.scheduled_events"),
+                None => {}
             }
         })?;
         configuration.connector.context("the configuration has several connectors; name one with --connector")
