@@ -51,8 +51,7 @@ impl Partition {
         if state.log.next_offset() > state.high_watermark.offset {
             state.announce(true);
         }
-        if state.closed.is_none() && !state.sync_queued && state.log.next_offset() > state.durable.offset {
-            state.sync_queued = true;
+        if state.closed.is_none() && state.log.next_offset() > state.sync.durable().offset && state.sync.claim() {
             drop(state);
             self.request_sync();
         }
@@ -103,9 +102,7 @@ impl Partition {
         self.room.store(state.log.room(), Ordering::Relaxed);
         state.appended_bytes += size;
         self.shared.metrics.appended_bytes.add(size);
-        state.unsynced_bytes += size;
-        state.unsynced_records += records;
-        state.unsynced_since_ms = state.unsynced_since_ms.min(now_ms);
+        state.sync.appended(size, records, now_ms);
         self.shared.dirty.add(size);
         self.shared.space.consume(size);
         self.shared.memory.recharge(&mut state);
@@ -118,10 +115,9 @@ impl Partition {
                 (state.advance(end), state.is_sync_due(&self.shared.dirty, now_ms) || state.log.awaits_sync())
             }
         };
-        let schedule = wants_sync && !state.sync_queued;
-        state.sync_queued |= wants_sync;
+        let schedule = wants_sync && state.sync.claim();
         self.defer_sync(&mut state);
-        let is_listed = state.sync_deferred;
+        let is_listed = state.sync.is_deferred();
         drop(state);
         if schedule {
             self.request_sync();

@@ -18,8 +18,7 @@ impl Partition {
     /// Lists the partition if it has bytes that no sync is queued for. Once `state` is let go,
     /// [`PartitionShared::bound_deferred_syncs`] must follow.
     pub(super) fn defer_sync(self: &Arc<Self>, state: &mut State) {
-        if state.unsynced_bytes > 0 && !state.sync_queued && !state.sync_deferred {
-            state.sync_deferred = true;
+        if state.sync.defer() {
             self.shared.deferred.0.lock().push(Arc::downgrade(self));
         }
     }
@@ -36,7 +35,7 @@ impl PartitionShared {
             std::mem::take(&mut *deferred)
         };
         for partition in due.iter().filter_map(Weak::upgrade) {
-            partition.state.lock().sync_deferred = false;
+            partition.state.lock().sync.end_deferral();
             partition.sync_soon();
         }
     }

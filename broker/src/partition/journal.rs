@@ -63,17 +63,6 @@ enum Phase {
     Checkpointing,
 }
 
-/// A partition's entries in the journal.
-#[derive(Default)]
-pub(super) struct JournalEntries {
-    /// The generation of the last entry.
-    generation: Option<u64>,
-    /// The bytes that are durable only in the journal.
-    unsynced_bytes: u64,
-    /// Whether a sync of the partition has failed. The next start then needs the entries.
-    pub(super) has_failed_sync: bool,
-}
-
 impl Journal {
     /// The journal that `config` asks for. Any earlier one must be replayed before the first append.
     pub(crate) fn of(config: &BrokerConfig, files: &Arc<OpenFiles>, scheduler: &SyncScheduler) -> Option<Arc<Self>> {
@@ -134,8 +123,7 @@ impl Journal {
         for partition in members.iter().filter_map(Weak::upgrade) {
             let mut state = partition.state.lock();
             // A sync that is already queued covers the entries, since only this job adds any.
-            let needs_sync = state.journal.unsynced_bytes > 0 && !state.journal.has_failed_sync;
-            if needs_sync && !std::mem::replace(&mut state.sync_queued, true) {
+            if state.sync.claim_for_journal() {
                 drop(state);
                 partition.schedule_sync();
             }
@@ -196,7 +184,7 @@ impl Partition {
     /// Records that the partition no longer needs its journal entries: its segments are synced, or deleted.
     pub(super) fn release_journal(&self, state: &mut State) {
         let Some(journal) = &self.shared.journal else { return };
-        if std::mem::take(&mut state.journal.unsynced_bytes) > 0 {
+        if state.sync.release_journal() {
             let mut queue = journal.queue.lock();
             queue.unsynced -= 1;
             if queue.has_work() {
@@ -208,7 +196,7 @@ impl Partition {
     /// Waits until the journal holds none of the partition's present entries, whose replay would corrupt a segment that
     /// was replaced. Returns false after `timeout`. Blocks.
     pub(crate) fn await_journal_reset(&self, timeout: Duration) -> bool {
-        let generation = self.state.lock().journal.generation;
+        let generation = self.state.lock().sync.journal_generation();
         let (Some(journal), Some(generation)) = (&self.shared.journal, generation) else { return true };
         let queue = journal.queue.lock();
         if queue.generation > generation {

@@ -21,6 +21,7 @@ mod signal;
 mod space;
 pub(crate) mod sync;
 mod sync_job;
+mod sync_state;
 #[cfg(test)]
 pub(crate) mod tests;
 mod transactions;
@@ -57,6 +58,7 @@ use crate::storage::decompression::DecompressionPool;
 use crate::storage::disk::{Disk, OpenFiles};
 use crate::storage::log::{Log, LogPosition, LogUsage};
 use replica::Replica;
+use sync_state::SyncState;
 use waiters::{Ready, Turn, Waiters};
 
 /// A write slower than this moves the partition's writes to a blocking thread for [`SLOW_FOR`].
@@ -115,18 +117,8 @@ pub(crate) struct Partition {
 struct State {
     log: Log,
     high_watermark: LogPosition,
-    /// What a local sync has confirmed. The high watermark may be ahead of it with `log.durability=async`, and lag it in a
-    /// replica set.
-    durable: LogPosition,
+    sync: SyncState,
     replica: Option<Box<Replica>>,
-    unsynced_bytes: u64,
-    unsynced_records: i64,
-    /// When the oldest unsynced record was appended, milliseconds since 1970.
-    unsynced_since_ms: i64,
-    sync_queued: bool,
-    journal: journal::JournalEntries,
-    /// Whether it is among the [`DeferredSyncs`].
-    sync_deferred: bool,
     /// Where the log is to start once that is written down durably, above where it does.
     planned_start: Option<i64>,
     /// Why nothing more is written here.
@@ -161,14 +153,8 @@ impl Partition {
         let mut state = State {
             log,
             high_watermark,
-            durable: high_watermark,
+            sync: SyncState::new(high_watermark),
             replica,
-            unsynced_bytes: 0,
-            unsynced_records: 0,
-            unsynced_since_ms: i64::MAX,
-            sync_queued: false,
-            journal: journal::JournalEntries::default(),
-            sync_deferred: false,
             planned_start: None,
             closed: None,
             unreadable: None,
@@ -310,11 +296,7 @@ impl State {
 
     /// Whether what was written with `log.durability=async` is to be synced now.
     fn is_sync_due(&self, dirty: &DirtyBytes, now_ms: i64) -> bool {
-        let config = self.log.config();
-        self.unsynced_bytes >= dirty.partition_limit()
-            || self.log.has_unsynced_roll()
-            || self.unsynced_records >= config.flush_messages
-            || now_ms.saturating_sub(self.unsynced_since_ms) >= config.flush_ms
+        self.sync.is_due(self.log.config(), dirty.partition_limit(), now_ms) || self.log.has_unsynced_roll()
     }
 
     fn last_stable_offset(&self) -> i64 {
@@ -324,14 +306,14 @@ impl State {
 
     /// Notes down that a sync failed, for the next start: the page cache is no evidence of what is on disk.
     fn note_sync_failure(&self) {
-        if let Err(error) = self.log.mark_sync_failed(self.durable.offset) {
+        if let Err(error) = self.log.mark_sync_failed(self.sync.durable().offset) {
             tracing::error!(%error, "cannot record the log's last durable offset");
         }
     }
 
     /// Nothing more is written, or synced: what is unsynced holds no other partition's producers up.
     fn end(&mut self, reason: AppendError, dirty: &DirtyBytes) -> Ready {
-        dirty.remove(std::mem::take(&mut self.unsynced_bytes));
+        dirty.remove(self.sync.take_unsynced_bytes());
         self.closed = Some(reason.clone());
         if let Some(replica) = &self.replica {
             replica.closed(&reason);

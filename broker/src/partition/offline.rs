@@ -68,7 +68,8 @@ impl Partition {
         let mut state = self.state.lock();
         match opened {
             Ok(log) => {
-                (state.high_watermark, state.durable) = (log.end(), log.end());
+                state.high_watermark = log.end();
+                state.sync.confirm(log.end());
                 (state.log, state.closed, state.unreadable) = (log, None, None);
                 self.shared.memory.recharge(&mut state);
                 tracing::info!(topic = %self.topic, partition = self.index, "partition is online again");

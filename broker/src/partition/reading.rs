@@ -25,7 +25,7 @@ impl Partition {
 
     /// The offset below which a sync has covered the log, whatever `log.durability` is.
     pub(crate) fn synced_end(&self) -> i64 {
-        self.state.lock().durable.offset
+        self.state.lock().sync.durable().offset
     }
 
     /// Bytes of its batches.

@@ -13,8 +13,7 @@ impl SyncJob for Partition {
     fn run(self: Arc<Self>) -> bool {
         let (dirty, end, bytes) = {
             let mut state = self.state.lock();
-            (state.unsynced_records, state.unsynced_since_ms) = (0, i64::MAX);
-            (state.log.dirty(), state.log.end(), std::mem::take(&mut state.unsynced_bytes))
+            (state.log.dirty(), state.log.end(), state.sync.begin_sync())
         };
         let began = Instant::now();
         let synced = dirty.sync(self.shared.disk());
@@ -24,7 +23,9 @@ impl SyncJob for Partition {
         }
         let mut state = self.state.lock();
         let mut has_closed_unwritten = false;
-        state.journal.has_failed_sync |= synced.is_err();
+        if synced.is_err() {
+            state.sync.sync_failed();
+        }
         let ready = match synced {
             Ok(()) => {
                 state.log.synced(&dirty);
@@ -49,7 +50,7 @@ impl SyncJob for Partition {
                 Durability::Sync => state.log.end() != end,
                 Durability::Async => state.is_sync_due(&self.shared.dirty, now_ms()),
             };
-        state.sync_queued = again;
+        state.sync.end_sync(again);
         self.defer_sync(&mut state);
         drop(state);
         if has_closed_unwritten {

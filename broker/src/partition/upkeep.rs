@@ -105,8 +105,7 @@ impl Partition {
         if !state.log.awaits_sync() {
             return Ok(());
         }
-        let schedule = !state.sync_queued;
-        state.sync_queued = true;
+        let schedule = state.sync.claim();
         drop(state);
         if schedule {
             self.schedule_sync();
@@ -144,11 +143,10 @@ impl Partition {
     pub(crate) fn flush_when_due(self: &Arc<Self>, now_ms: i64) {
         let mut state = self.state.lock();
         let is_due =
-            state.closed.is_none() && state.unsynced_bytes > 0 && state.is_sync_due(&self.shared.dirty, now_ms);
-        if !is_due || state.sync_queued {
+            state.closed.is_none() && state.sync.has_unsynced_bytes() && state.is_sync_due(&self.shared.dirty, now_ms);
+        if !is_due || !state.sync.claim() {
             return;
         }
-        state.sync_queued = true;
         drop(state);
         self.schedule_sync();
     }
@@ -213,7 +211,7 @@ impl Partition {
         }
         state.log.roll(now_ms)?;
         self.room.store(0, Ordering::Relaxed);
-        if std::mem::replace(&mut state.sync_queued, true) {
+        if !state.sync.claim() {
             return Ok(());
         }
         drop(state);

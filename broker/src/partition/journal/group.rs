@@ -57,7 +57,7 @@ fn start_syncs(partitions: Vec<Arc<Partition>>) {
 }
 
 impl Partition {
-    /// Makes the partition's appends durable by the cheapest means. The caller has set `sync_queued`.
+    /// Makes the partition's appends durable by the cheapest means. The caller has claimed the sync.
     pub(in crate::partition) fn request_sync(self: &Arc<Self>) {
         let _group = SyncGroup::open();
         GROUP.with_borrow_mut(|group| group.get_or_insert_default().push(Arc::clone(self)));
@@ -71,7 +71,7 @@ impl Partition {
         }
     }
 
-    /// Queues a sync of the partition's own files. The caller has set `sync_queued`.
+    /// Queues a sync of the partition's own files. The caller has claimed the sync.
     pub(in crate::partition) fn schedule_sync(self: &Arc<Self>) {
         self.shared.scheduler.schedule(Arc::clone(self) as Arc<dyn SyncJob>);
     }

@@ -109,14 +109,11 @@ impl Journal {
             return None;
         }
         let mut queue = self.queue.lock();
-        if state.journal.generation.replace(queue.generation) != Some(queue.generation) {
+        if state.sync.journal_generation() != Some(queue.generation) {
             queue.members.push(Arc::downgrade(partition));
         }
-        queue.unsynced += usize::from(state.journal.unsynced_bytes == 0);
-        state.journal.unsynced_bytes += u64::from(tail.length);
-        let bytes = state.unsynced_bytes.min(tail.length.into());
-        state.unsynced_bytes -= bytes;
-        Some(bytes)
+        queue.unsynced += usize::from(state.sync.journaled_bytes() == 0);
+        Some(state.sync.begin_journal_round(queue.generation, tail.length.into()))
     }
 
     fn fail(&self, error: &io::Error) {
@@ -130,8 +127,8 @@ impl Partition {
     /// What is not durable yet and where it ends, if the journal should take it.
     fn small_tail(&self) -> Option<(LogTail, LogPosition)> {
         let state = self.state.lock();
-        let is_eligible = state.closed.is_none() && state.journal.unsynced_bytes <= UNSYNCED_BYTES_MAX;
-        let tail = state.log.tail_after(state.durable)?;
+        let is_eligible = state.closed.is_none() && state.sync.journaled_bytes() <= UNSYNCED_BYTES_MAX;
+        let tail = state.log.tail_after(state.sync.durable())?;
         (is_eligible && tail.length <= TAIL_BYTES_MAX).then(|| (tail, state.log.end()))
     }
 }
@@ -144,12 +141,11 @@ impl Member {
         let mut state = partition.state.lock();
         state.log.journaled(end.offset);
         // A checkpoint or a roll that found this round queued has left its sync to it.
-        state.sync_queued = state.closed.is_none()
+        let has_more = state.closed.is_none()
             && (state.log.end() != *end || state.log.awaits_sync() || state.log.has_unsynced_roll());
-        if state.sync_queued {
+        state.sync.end_journal_round(has_more);
+        if has_more {
             again.push(Arc::clone(partition));
-        } else {
-            (state.unsynced_records, state.unsynced_since_ms) = (0, i64::MAX);
         }
         state.synced_to(*end)
     }

@@ -143,7 +143,7 @@ impl ReplicaLog for Partition {
 
     fn when_synced(&self, offset: i64, completion: Completion) {
         match (self.follower_state(), &self.shared.replication) {
-            (Ok(mut state), Some(hub)) if state.durable.offset < offset => {
+            (Ok(mut state), Some(hub)) if state.sync.durable().offset < offset => {
                 state.waiters.await_offset(offset, Turn::InOrder, hub.count_waiter(completion));
             }
             (other, _) => completion(other.map(drop)),
@@ -152,7 +152,7 @@ impl ReplicaLog for Partition {
 
     fn adopt(&self, high_watermark: i64, log_start_offset: i64) -> bool {
         let Ok(mut state) = self.follower_state() else { return false };
-        let committed = state.committed().max(high_watermark.min(state.durable.offset));
+        let committed = state.committed().max(high_watermark.min(state.sync.durable().offset));
         state.set_committed(committed);
         let start = log_start_offset.min(committed);
         if start > state.log.log_start_offset() {
@@ -240,7 +240,7 @@ impl Partition {
         let committed = state.committed().clamp(start, end.offset);
         let committed = if shortened.is_ok() { committed } else { remembered };
         state.set_committed(committed);
-        state.durable = end;
+        state.sync.confirm(end);
         state.replica.iter_mut().for_each(|replica| replica.recovered_end = end.offset);
         state.log.producers_mut().touch_all(now_ms());
         self.shared.memory.bound_copied_producers(&mut state, now_ms());
@@ -268,7 +268,7 @@ impl Partition {
         loop {
             self.sync_soon();
             let Ok(mut state) = self.follower_state() else { return false };
-            if !state.sync_queued {
+            if !state.sync.is_queued() {
                 return true;
             }
             // Every sync completes a waiter for offset 0.

@@ -70,7 +70,7 @@ impl State {
 
     /// Records that the log is durable up to `end`, and returns the waiters that this completes.
     pub(in crate::partition) fn synced_to(&mut self, end: LogPosition) -> Ready {
-        self.durable = end;
+        self.sync.confirm(end);
         match &self.replica {
             // An offline partition still syncs for the journal, but may end in an abort that its index lacks.
             _ if self.closed.is_some() => Ready::default(),
@@ -84,13 +84,13 @@ impl State {
     /// Moves a leader's high watermark to the lowest offset that it and the awaited followers have synced.
     pub(super) fn commit(&mut self) -> Ready {
         let Some(replica) = &mut self.replica else { return Ready::default() };
-        let offset = replica.followers.replicated(&replica.hub).min(self.durable.offset);
+        let offset = replica.followers.replicated(&replica.hub).min(self.sync.durable().offset);
         if !replica.hub.may_commit() || offset <= replica.committed || self.closed.is_some() {
             return Ready::default();
         }
         let position = match offset {
             _ if offset <= self.high_watermark.offset => Ok(self.high_watermark),
-            _ if offset == self.durable.offset => Ok(self.durable),
+            _ if offset == self.sync.durable().offset => Ok(self.sync.durable()),
             // These batches were just sent to a follower, so they are almost certainly in the page cache.
             _ => self.log.segments().position_of(offset, ReadFrom::Disk),
         };

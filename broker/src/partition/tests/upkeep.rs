@@ -225,7 +225,7 @@ fn after_a_failed_sync_a_start_believes_only_what_was_synced_whatever_was_shown(
     let before = partition_with(&disk, Durability::Async, config);
     fill(&before, 5);
     let began = Instant::now();
-    while before.state.lock().durable.offset < 5 {
+    while before.state.lock().sync.durable().offset < 5 {
         assert!(began.elapsed() < LONG, "it is never synced");
         thread::sleep(Duration::from_millis(1));
     }

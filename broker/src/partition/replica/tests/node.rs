@@ -214,7 +214,7 @@ impl Node {
 
     /// Waits for the syncs that are queued.
     pub(super) fn settle(&self) {
-        wait_until(|| !self.partition.state.lock().sync_queued);
+        wait_until(|| !self.partition.state.lock().sync.is_queued());
     }
 
     /// Appends a batch and waits for the local sync. Returns the offset after it.
