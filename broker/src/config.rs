@@ -142,6 +142,8 @@ pub struct BrokerConfig {
     pub span_slow: Duration,
     /// `memory.budget.bytes`; see [`BrokerConfig::memory_budget`].
     pub(crate) memory_budget: BudgetSetting,
+    /// The part of the budget that backups take.
+    pub(crate) reserved_memory_bytes: u64,
     /// `max.partitions`; `None` (-1) derives it from the memory budget.
     pub(crate) partitions_max: Option<usize>,
     /// `log.journal.bytes`; `None` (-1) derives it from the volume's size.
@@ -199,6 +201,7 @@ impl BrokerConfig {
             span_mode: BrokerSpanMode::Off,
             span_slow: Duration::ZERO,
             memory_budget: BudgetSetting::Auto,
+            reserved_memory_bytes: 0,
             partitions_max: None,
             journal_bytes: None,
             delete_topics: false,
@@ -242,7 +245,7 @@ impl BrokerConfig {
     /// The memory budget: `memory.budget.bytes`, or by default a share of the cgroup's memory limit.
     #[must_use]
     pub fn memory_budget(&self) -> MemoryBudget {
-        self.memory_budget.resolve().with_security(self)
+        self.memory_budget.resolve().without(self.reserved_memory_bytes).with_security(self)
     }
 
     /// What holds for a topic that does not say otherwise.

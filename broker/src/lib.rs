@@ -59,4 +59,11 @@ pub mod internal {
     pub use crate::security::authentication::jaas::{LoginModule, parse as parse_jaas};
     pub use crate::security::authentication::warnings::security_warnings;
     pub use crate::server::observer::credentials_version;
+
+    /// Consistent cuts of a running broker, and their restoration.
+    pub mod backup {
+        pub use crate::server::backup::cut::{BackupSource, Cut, CutError, CutLog, CutSegment, PendingCut, source};
+        pub use crate::server::backup::reserve_memory;
+        pub use crate::server::backup::restore::{Restore, RestoreError};
+    }
 }

@@ -112,6 +112,11 @@ impl MemoryBudget {
         Self { bytes, security_percent: 0 }
     }
 
+    /// Sets aside `reserved` bytes, as far as the smallest budget allows.
+    pub(super) fn without(self, reserved: u64) -> Self {
+        Self { bytes: self.bytes.map(|bytes| bytes.saturating_sub(reserved).max(BUDGET_BYTES_MIN)), ..self }
+    }
+
     /// Sets aside the memory that a configuration's secured listeners need.
     pub(super) fn with_security(self, config: &BrokerConfig) -> Self {
         let security_percent = if config.has_listener(SecurityProtocol::uses_tls) {

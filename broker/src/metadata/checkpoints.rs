@@ -109,6 +109,15 @@ fn offset_of(offsets: &Offsets, topic: &str, partition: i32) -> Option<i64> {
     Some(partitions[place].1)
 }
 
+/// Writes a single node's files, while no log is open. Blocks.
+pub(crate) fn create<'a>(
+    disk: &dyn Disk,
+    root: &Path,
+    partitions: impl Iterator<Item = (&'a str, i32, PartitionCheckpoint)>,
+) -> io::Result<()> {
+    replace(&mut HashMap::new(), disk, root, contents(partitions, false))
+}
+
 /// Removes partitions from the files, while no log is open. Blocks.
 pub(crate) fn forget(disk: &dyn Disk, root: &Path, partitions: &[(Arc<str>, i32)]) -> io::Result<()> {
     let forgotten: HashSet<_> = partitions.iter().map(|(topic, index)| (&**topic, *index)).collect();

@@ -77,6 +77,7 @@ impl Partition {
         }
         is_allowed(&state)?;
         self.admit(&state, &header, is_disk_low)?;
+        self.note_cut(&mut state);
         self.shared.memory.prepare_append(&mut state);
         let (began, now_ms) = (Instant::now(), now_ms());
         let appended = state.log.append(batch, header, self.shared.leader_epoch, now_ms)?;

@@ -13,6 +13,8 @@ use crate::storage::log::{CleanedGroup, LogError};
 
 /// How long a round waits for the journal's checkpoint before it leaves the log to the next round.
 const JOURNAL_RESET_WAIT: Duration = Duration::from_secs(5);
+/// The interval at which a swap checks whether a backup has released its cut.
+const CUT_POLL: Duration = Duration::from_millis(10);
 
 impl Partition {
     /// What can be compacted now, where it is time to.
@@ -59,7 +61,21 @@ impl Partition {
         // A follower that has connected meanwhile, or a truncation, ends the round.
         let is_allowed = || self.compacted().is_ok_and(|state| state.cleanable_below() >= round.bound());
         let may_go_on = || !stopping.load(Ordering::Relaxed) && is_allowed();
-        let mut swap_in = |group: &CleanedGroup| if is_allowed() { self.swap_in(group, now_ms) } else { Ok(false) };
+        let mut swap_in = |group: &CleanedGroup| {
+            while is_allowed() {
+                let state = self.compacted()?;
+                if self.shared.may_remove_segments() {
+                    return self.swap_in(state, group, now_ms);
+                }
+                drop(state);
+                if stopping.load(Ordering::Relaxed) {
+                    break;
+                }
+                // Giving up instead would starve a round that takes longer than the interval between backups.
+                std::thread::sleep(CUT_POLL);
+            }
+            Ok(false)
+        };
         let (end, statistics) = round.run(dedupe_buffer_bytes, &may_go_on, &mut swap_in)?;
         let mut state = self.state.lock();
         if let Some(until) = statistics.kept_whole_until {
@@ -101,12 +117,18 @@ impl Partition {
     }
 
     /// Puts a cleaned group in its place; the partition is not held while names are synced. Blocks.
-    fn swap_in(&self, group: &CleanedGroup, now_ms: i64) -> Result<bool, CompactionError> {
+    fn swap_in(
+        &self,
+        mut state: MutexGuard<'_, State>,
+        group: &CleanedGroup,
+        now_ms: i64,
+    ) -> Result<bool, CompactionError> {
         let failed = |source| CompactionError::Write { source };
         let failed_log = |error: LogError| failed(std::io::Error::other(error));
-        if !self.compacted()?.log.begin_swap(group) {
+        if !state.log.begin_swap(group) {
             return Ok(false);
         }
+        drop(state);
         let finish = || {
             group.note_down().or_else(|error| self.compacted().and(Err(failed(error))))?;
             self.compacted()?.log.finish_swap(group, now_ms).map_err(failed_log)?;

@@ -8,6 +8,7 @@
 mod appending;
 mod closing;
 mod compaction;
+mod cut;
 mod deferred;
 mod error;
 mod isolation;
@@ -56,7 +57,7 @@ use crate::metrics::Metrics;
 use crate::partition::sync::{DirtyBytes, SyncScheduler};
 use crate::storage::decompression::DecompressionPool;
 use crate::storage::disk::{Disk, OpenFiles};
-use crate::storage::log::{Log, LogPosition, LogUsage};
+use crate::storage::log::{Log, LogPosition, LogRange, LogUsage};
 use replica::Replica;
 use sync_state::SyncState;
 use waiters::{Ready, Turn, Waiters};
@@ -75,6 +76,7 @@ pub(crate) struct PartitionShared {
     pub(crate) journal: Option<Arc<Journal>>,
     pub(crate) dirty: DirtyBytes,
     pub(crate) deferred: DeferredSyncs,
+    pub(crate) cuts: cut::Cuts,
     pub(crate) space: SpaceGuard,
     pub(crate) memory: LogMemory,
     pub(crate) decompression: DecompressionPool,
@@ -118,6 +120,8 @@ struct State {
     log: Log,
     high_watermark: LogPosition,
     sync: SyncState,
+    /// The number of the last cut that the partition has seen, and the log's range in it.
+    cut: Option<(u64, LogRange)>,
     replica: Option<Box<Replica>>,
     /// Where the log is to start once that is written down durably, above where it does.
     planned_start: Option<i64>,
@@ -155,6 +159,7 @@ impl Partition {
             high_watermark,
             sync: SyncState::new(high_watermark),
             replica,
+            cut: None,
             planned_start: None,
             closed: None,
             unreadable: None,

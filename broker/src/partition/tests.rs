@@ -50,6 +50,7 @@ fn partition_within(
         journal: None,
         dirty: DirtyBytes::default(),
         deferred: DeferredSyncs::default(),
+        cuts: Default::default(),
         space: SpaceGuard::new("/data".into(), None),
         memory,
         metrics: Arc::default(),

@@ -74,6 +74,7 @@ impl Partition {
         producers.check_marker(producer_id, producer_epoch, is_epoch_bumped, marker.coordinator_epoch)?;
         // A marker is never refused. With a full pool it adds no producer that has written nothing here.
         let is_untracked = self.shared.memory.has_too_many_producers() && !producers.contains(producer_id);
+        self.note_cut(&mut state);
         self.shared.memory.prepare_append(&mut state);
         let before = state.log.next_offset();
         match state.log.append_marker(&batch, header, &marker, self.shared.leader_epoch, now_ms) {

@@ -160,6 +160,7 @@ impl Partition {
         }
         let start = state.log.segments().retained_from(state.log.config(), state.high_watermark.offset, now_ms);
         if start > state.log.log_start_offset() && !state.is_follower() {
+            self.note_cut(&mut state);
             state.log.advance_log_start(start);
             state.announce(true);
         }
@@ -229,7 +230,9 @@ impl Partition {
             if state.closed.is_some() {
                 return Ok(removed);
             }
-            match state.log.take_out_segments_below_start(now_ms)? {
+            let may_remove = state.log.has_segments_below_start() && self.shared.may_remove_segments();
+            let taken = if may_remove { state.log.take_out_segments_below_start(now_ms)? } else { 0 };
+            match taken {
                 0 => break (state.log.directory().to_owned(), state.log.removals()),
                 some => removed += some,
             }
@@ -281,6 +284,7 @@ impl Partition {
     pub(crate) fn end_plan(&self, is_durable: bool) {
         let mut state = self.state.lock();
         if let Some(planned) = state.planned_start.take().filter(|_| is_durable) {
+            self.note_cut(&mut state);
             state.log.advance_log_start(planned);
             state.announce(true);
         }

@@ -165,6 +165,10 @@ impl Rounds {
             partitions().for_each(|partition| partition.evict_idle_producers(now_ms()));
         }
         if shared.space.is_low(shared.disk()) {
+            if shared.cuts.held().is_some() {
+                // Segments that waited for a backup now take precedence over it.
+                self.write_closed();
+            }
             if !broker.config.given.contains("log.retention.check.interval.ms") {
                 self.retain();
             }

@@ -176,6 +176,7 @@ impl Storage {
             scheduler,
             dirty: config.unsynced_bytes_max.map(DirtyBytes::new).unwrap_or_default(),
             deferred: DeferredSyncs::default(),
+            cuts: Default::default(),
             space,
             memory: LogMemory::new(config),
             decompression: DecompressionPool::new(config),

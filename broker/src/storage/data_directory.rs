@@ -6,6 +6,7 @@
 //! is there only after a clean stop.
 
 mod member;
+pub(crate) mod restoring;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -27,7 +28,8 @@ const JOURNALED_FORMAT: u32 = 2;
 const MEMBER_FORMAT: u32 = 3;
 pub(crate) const META: &str = "meta.properties";
 const META_BYTES_MAX: usize = 64 * 1024;
-const CLEAN_MARKER: &str = ".kafka_cleanshutdown";
+const CLEAN_MARKER_CONTENT: &[u8] = b"{\"version\":0}";
+pub(crate) const CLEAN_MARKER: &str = ".kafka_cleanshutdown";
 
 /// A data directory that cannot be used.
 #[derive(Debug, Error)]
@@ -150,7 +152,7 @@ impl DataDirectory {
     /// Leaves the clean-stop marker, once everything is synced.
     pub(crate) fn mark_clean(&self) -> Result<(), DataDirectoryError> {
         let marker = self.path.join(CLEAN_MARKER);
-        self.disk.replace_small(&marker, b"{\"version\":0}").map_err(|source| self.error(source))
+        self.disk.replace_small(&marker, CLEAN_MARKER_CONTENT).map_err(|source| self.error(source))
     }
 
     fn error(&self, source: io::Error) -> DataDirectoryError {
@@ -210,6 +212,10 @@ pub(crate) fn meta_damage(meta: &str) -> Option<&'static str> {
 /// Checks what the directory says of itself; answers the cluster's id, its own, and the file with what it lacks.
 fn check_meta(path: &Path, meta: &str, node_id: i32) -> Result<(String, Uuid, Option<String>), DataDirectoryError> {
     let value = |key: &str| meta_value(meta, key);
+    if meta == restoring::UNFINISHED {
+        let source = io::Error::other("it holds an unfinished restore. Run `pillion restore` again");
+        return Err(DataDirectoryError::Io { path: path.to_owned(), source });
+    }
     if let Some(found) = unknown_format(meta) {
         return Err(DataDirectoryError::NewerFormat { path: path.to_owned(), found });
     }
@@ -220,13 +226,14 @@ fn check_meta(path: &Path, meta: &str, node_id: i32) -> Result<(String, Uuid, Op
         let source = io::Error::new(io::ErrorKind::InvalidData, message);
         return Err(DataDirectoryError::Io { path: path.to_owned(), source });
     }
-    if let Some(found) = value("node.id")
+    let is_unclaimed = value("node.id").as_deref() == Some(restoring::ANY_NODE);
+    if let Some(found) = value("node.id").filter(|_| !is_unclaimed)
         && found != node_id.to_string()
     {
         return Err(DataDirectoryError::OtherNode { path: path.to_owned(), found, node_id });
     }
     let said = [value("cluster.id"), value("pillion.format")];
-    let is_complete = said.iter().all(Option::is_some);
+    let is_complete = said.iter().all(Option::is_some) && !is_unclaimed;
     let [cluster_id, format] = said;
     let mut completed = meta.trim_end().to_owned();
     let cluster_id = cluster_id.unwrap_or_else(|| {
@@ -238,6 +245,9 @@ fn check_meta(path: &Path, meta: &str, node_id: i32) -> Result<(String, Uuid, Op
         completed.push_str(&format!("\npillion.format={FORMAT}"));
     }
     completed.push('\n');
+    if is_unclaimed {
+        completed = with_value(&completed, "node.id", node_id);
+    }
     let directory_id = value("directory.id").and_then(|text| from_base64(&text)).unwrap_or_default();
     Ok((cluster_id, directory_id, (!is_complete).then_some(completed)))
 }
@@ -248,7 +258,7 @@ pub(crate) fn base64(uuid: Uuid) -> String {
 }
 
 /// The UUID that [`base64`] prints so; `None` for any other text.
-fn from_base64(text: &str) -> Option<Uuid> {
+pub(crate) fn from_base64(text: &str) -> Option<Uuid> {
     // Java ignores the four spare bits of the last character, so Kafka accepts ids in which they are set.
     let decoder = GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
     Uuid::from_slice(&decoder.decode(text).ok()?).ok()

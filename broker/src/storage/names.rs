@@ -17,6 +17,8 @@ pub(crate) const JOURNAL: &str = "pillion.journal";
 pub(crate) const APPLIED_CATALOGUE: &str = "pillion-catalogue-applied";
 /// A replica set member's copy of the row, with the set's secret.
 pub(crate) const REPLICA_SET: &str = "pillion.replica-set";
+/// An empty file in a restored directory whose logs have descending leader epochs, as Kafka may write them.
+pub(crate) const KAFKA_EPOCHS: &str = "pillion-kafka-epochs";
 /// The longest name that file systems accept.
 const FILE_NAME_BYTES_MAX: usize = 255;
 

@@ -12,7 +12,7 @@ use super::data_directory::DataDirectory;
 use super::{Report, partition_directory};
 use crate::metadata::catalogue::{self, Applied, TopicRecord};
 use crate::server::kafka_directory::METADATA_DIRECTORY;
-use crate::storage::data_directory::{META, meta_damage, meta_value, unknown_format};
+use crate::storage::data_directory::{META, meta_damage, meta_value, restoring, unknown_format};
 use crate::storage::log::format::names::{self, Kind, Suffix};
 use crate::storage::names::{APPLIED_CATALOGUE, partition_of};
 
@@ -98,7 +98,9 @@ fn check_meta(directory: &Path, is_needed: bool, report: &mut Report) -> Result<
         return Ok(None);
     };
     let meta = String::from_utf8_lossy(&bytes);
-    if unknown_format(&meta).is_some() {
+    if meta == restoring::UNFINISHED {
+        damage(&path, "the directory holds an unfinished restore", "run `pillion restore` again", report);
+    } else if unknown_format(&meta).is_some() {
         damage(
             &path,
             "the directory's format is newer than this version of pillion supports",

@@ -5,6 +5,7 @@
 //! `producer-ids`. In a replica set, a record takes effect only once it is committed.
 
 mod applied;
+mod backup;
 mod broker_configs;
 mod entries;
 mod error;

@@ -41,6 +41,7 @@ impl Node {
             journal: None,
             dirty: DirtyBytes::default(),
             deferred: DeferredSyncs::default(),
+            cuts: Default::default(),
             space: SpaceGuard::new(root.into(), None),
             memory: LogMemory::default(),
             decompression: Default::default(),

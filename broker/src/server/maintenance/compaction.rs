@@ -30,10 +30,18 @@ pub(super) fn run(broker: &Arc<BrokerState>, signal: &Signal) {
         let has_healed = std::mem::replace(&mut healed, broker.metrics.damage.healed.get()) != healed;
         failed.retain(|one| !one.is_tried_again && !has_healed && one.partition.strong_count() > 0);
         let buffer_bytes = key_map_bytes(broker);
-        if let Err(error) = broker.catalogue.compact(buffer_bytes) {
-            tracing::warn!(%error, "cannot compact the catalogue");
-        }
+        compact_catalogue(broker, buffer_bytes);
         while compact_due(broker, signal, buffer_bytes, &mut failed) {}
+    }
+}
+
+fn compact_catalogue(broker: &BrokerState, buffer_bytes: usize) {
+    // A cut begins under this lock too.
+    let _changes = broker.hold_changes();
+    if broker.partitions.cuts.held().is_none()
+        && let Err(error) = broker.catalogue.compact(buffer_bytes)
+    {
+        tracing::warn!(%error, "cannot compact the catalogue");
     }
 }
 

@@ -15,6 +15,7 @@ use crate::metadata::catalogue::CATALOGUE_ID;
 use crate::partition::LogKey;
 use crate::state::BrokerState;
 use crate::storage::log::{Cursor, OpenSegment, ReadFrom, Verified};
+use crate::storage::names::KAFKA_EPOCHS;
 
 const BYTES_PER_SECOND: u64 = 16 << 20;
 /// The bytes that are read between two pauses, and the size of a log's end.
@@ -135,7 +136,9 @@ impl Verifier {
         // Kafka resumes a log in its own last epoch, which may be lower. Members cannot copy such a log.
         let checks_epochs = *self.checks_epochs.get_or_init(|| {
             let (shared, kafka) = (&self.broker.partitions, self.broker.data_directory().join("__cluster_metadata-0"));
-            shared.replication.is_some() || shared.disk().list(&kafka).is_ok_and(|entries| entries.is_empty())
+            let restored = shared.disk().length_of(&kafka.with_file_name(KAFKA_EPOCHS));
+            shared.replication.is_some()
+                || matches!(restored, Ok(None)) && shared.disk().list(&kafka).is_ok_and(|entries| entries.is_empty())
         });
         self.with_segment(log, cursor.offset, |segment| segment.verify(cursor, bytes_max, checks_epochs))
     }

@@ -82,6 +82,13 @@ pub(crate) fn read_without_caching(file: &dyn DiskFile, position: u64, buffer: &
     Ok(cached + cold)
 }
 
+/// Asks the kernel to begin writing a range to the disk, without waiting for it.
+pub(crate) fn write_back(file: &dyn DiskFile, position: u64, length: u64) {
+    if let Some(descriptor) = file.descriptor() {
+        platform::evict(descriptor, position, length);
+    }
+}
+
 /// The last byte of each piece, counted from the first one's front.
 fn last_bytes(length: usize) -> impl Iterator<Item = usize> {
     (1..=length.div_ceil(PROBE_BYTES)).map(move |piece| (piece * PROBE_BYTES).min(length) - 1)

@@ -5,6 +5,7 @@
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use pillion_wire::records::BatchHeader;
 
@@ -34,6 +35,8 @@ fn growth(end: u64, batch_bytes: u64) -> u64 {
 #[derive(Clone)]
 pub(crate) struct Segment {
     pub(super) base_offset: i64,
+    /// Unique in the process. A compacted or reopened segment gets another.
+    pub(super) identity: u64,
     /// Bytes of whole batches; the file may be longer, with zeroes behind them.
     pub(super) size: u64,
     /// The file's length at most.
@@ -61,8 +64,10 @@ pub(crate) struct Segment {
 impl Segment {
     /// A segment with nothing in it yet.
     pub(super) fn empty(base_offset: i64, now_ms: i64) -> Self {
+        static NEXT_IDENTITY: AtomicU64 = AtomicU64::new(0);
         Self {
             base_offset,
+            identity: NEXT_IDENTITY.fetch_add(1, Ordering::Relaxed),
             size: 0,
             grown: 0,
             offsets: IndexFile::empty(),

@@ -151,7 +151,7 @@ pub(super) fn refusal(code: ErrorCode) -> FetchResponse {
 }
 
 fn data(place: Place, isolation: Isolation) -> PartitionData {
-    let marks = place.marks;
+    let marks = place.reported_marks();
     let aborted = place.aborted(isolation);
     let mut data = PartitionData {
         partition_index: place.wanted.partition,

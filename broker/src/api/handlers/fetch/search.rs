@@ -263,6 +263,16 @@ impl Search {
 }
 
 impl Place {
+    /// The offsets for the response. `marks` precede the read, so the records may reach beyond them.
+    pub(super) fn reported_marks(&self) -> Marks {
+        match (&self.found, &self.held) {
+            (Found::Records(_), Ok(held)) => {
+                Marks { log_start_offset: self.marks.log_start_offset, ..held.offsets().into() }
+            }
+            _ => self.marks,
+        }
+    }
+
     /// The aborted transactions that a reader of committed records must skip in what was found; `None` for one who has
     /// not asked. They may reach beyond what was found: a reader takes note of those it comes to.
     pub(super) fn aborted(&self, isolation: Isolation) -> Result<Option<Vec<AbortedTransaction>>, LogError> {

@@ -140,6 +140,7 @@ impl Node {
             scheduler,
             dirty: Default::default(),
             deferred: DeferredSyncs::default(),
+            cuts: Default::default(),
             space: SpaceGuard::new(ROOT.into(), Some(0)),
             memory: LogMemory::new(&broker),
             decompression: Default::default(),

@@ -47,6 +47,7 @@ impl Node {
             journal: None,
             dirty: DirtyBytes::default(),
             deferred: DeferredSyncs::default(),
+            cuts: Default::default(),
             space: SpaceGuard::new("/data".into(), None),
             memory: Default::default(),
             metrics: Arc::default(),
