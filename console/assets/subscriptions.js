@@ -5,7 +5,7 @@ import { Table, Tiles, facts, h, heading, link, notices, setChildren, setText, t
 import { count, duration, several } from "./format.js";
 import { fetchJson, post, refresh } from "./server.js";
 
-const kinds = { delivering: "good", starting: "warn", full: "warn", waiting: "bad", paused: "bad" };
+const kinds = { delivering: "good", starting: "warn", full: "warn", degraded: "warn", waiting: "bad", paused: "bad" };
 const age = (ms) => (ms == null ? "–" : duration(ms / 1000));
 
 export function subscriptionTable() {
@@ -31,7 +31,7 @@ export function subscription(name, { allowWrites }) {
   const send = async (action, seq) => {
     const changed = await post(`api/subscription/${action}`, { name, seq });
     refresh();
-    if (changed.count === 0) return "Nothing was changed: already handled or discarded.";
+    if (changed.count === 0) return "Nothing was changed: already taken, handled or discarded.";
   };
   const failing = eventTable("Failing events", "No event is failing.", allowWrites && send);
   const oldest = eventTable("Oldest event", "No event is pending.", allowWrites && send);
@@ -46,7 +46,7 @@ export function subscription(name, { allowWrites }) {
     const notes = [
       seen.state === "full" && "The table has reached max.pending. New events stay in their topics until workers take some.",
       seen.state === "standby" && "Another process, or the replica set's leader, delivers the events.",
-      seen.missingTopics?.length && `These topics do not exist yet: ${seen.missingTopics.join(", ")}`,
+      seen.missingTopics?.length && `These topics do not exist: ${seen.missingTopics.join(", ")}`,
       !seen.failingEvents && "Seeing the events requires the Alter permission on the cluster.",
     ];
     setChildren(problems, [...notices(seen.problems), ...notes.filter(Boolean).map((note) => h("p", { class: "notice" }, note))]);

@@ -18,8 +18,9 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "peers"))
 
 import services
+from confluent_kafka import Producer
 from harness import KAFKA, Broker, Failed, Postgres, Program, free_ports, kafka_broker, run, scratch_folder, wait_for
-from measuring import memory_limited, number, peak_megabytes, until_ok
+from measuring import memory_limited, peak_megabytes, print_comparison, until_ok
 from protocol import Connection
 from services import COLUMNS, EVENT, TOPIC, connect, consume, latencies, write_backlog
 
@@ -162,7 +163,7 @@ def timers(servers, rounds, scale):
 
 
 def memory(servers, _rounds, scale):
-    """A connector and five subscriptions in a 64 MiB cgroup, with 50,000 small events and 100 of 500 kB; one round"""
+    """A connector and five subscriptions in a 64 MiB cgroup: 50,000 small events, 100 of 500 kB and 10 of 2 MB; one round"""
     sender, receiver = servers.postgres("sender"), servers.postgres("receiver")
     tables = [f"events{index}" for index in range(5)]
     flags = [flag for name in tables for flag in servers.subscription(name, receiver, f"table={name}", UNLIMITED)]
@@ -176,12 +177,15 @@ def memory(servers, _rounds, scale):
         write_backlog(sender.url, small)
         sender.query(f"""INSERT INTO outbox ({COLUMNS}) SELECT gen_random_uuid(), 'order', n, 'Placed',
             to_jsonb(repeat('x', 500000)) FROM generate_series(1, {large}) n""")
-    private = []
+    settings = {"bootstrap.servers": broker.address, "compression.type": "zstd", "message.max.bytes": 3_000_000}
+    producer, private = Producer(settings), []
+    for _ in range(10):
+        producer.produce(TOPIC, b"\xff" * 2_000_000)
 
     def is_delivered():
         broker.check()
         private.extend(re.findall(r"RssAnon:\s*(\d+)", Path(f"/proc/{broker.process.pid}/status").read_text()))
-        return all(has_rows(broker, database, table, small + large) for table in tables)
+        return all(has_rows(broker, database, table, small + large + 10) for table in tables)
 
     wait_for("all five subscriptions", is_delivered, pause=0.01)
     yield "Five subscriptions in 64 MiB: peak private memory, MB", "pillion", max(map(int, private)) * 1024 / 1e6
@@ -220,18 +224,13 @@ def main():
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--scale", type=float, default=1, help="multiplies the amount of work")
     arguments = parser.parse_args()
-    figures = {}
-    for name in arguments.only:
-        with scratch_folder() as folder, Servers(arguments.pillion.resolve(), folder) as servers:
-            for what, side, value in benchmarks[name](servers, arguments.rounds, arguments.scale):
-                print(f"{what}: {side}: {number(value)}", file=sys.stderr)
-                figures.setdefault(what, {}).setdefault(side, []).append(value)
-    print("| Measurement | Pillion | Compared with | Baseline | Ratio |\n|-|-|-|-|-|")
-    for what, sides in figures.items():
-        medians = {side: statistics.median(values) for side, values in sides.items()}
-        ours = medians.pop("pillion")
-        baseline = "".join(f"{side} | {number(theirs)} | {ours / theirs:.2f}" for side, theirs in medians.items())
-        print(f"| {what} | {number(ours)} | {baseline or '| |'} |")
+
+    def measurements():
+        for name in arguments.only:
+            with scratch_folder() as folder, Servers(arguments.pillion.resolve(), folder) as servers:
+                yield from benchmarks[name](servers, arguments.rounds, arguments.scale)
+
+    print_comparison(measurements())
 
 
 if __name__ == "__main__":

@@ -67,15 +67,15 @@ impl<'a> Batch<'a> {
     ) {
         let (topic, key) = (Some(record.topic.as_bytes()), record.key.as_deref());
         let id = header(record, config.id_header.as_deref().unwrap_or("id")).filter(|id| !id.is_empty());
+        let event_type = header(record, "type").or_else(|| header(record, "eventType"));
         let hash = match id.filter(|_| config.id_header.is_some()) {
-            Some(id) => event_hash(record, id),
+            Some(id) => event_hash(record, id, event_type),
             None => record_hash(record),
         };
         if !self.seen.insert(hash) {
             return;
         }
-        let id = id.and_then(text);
-        let event_type = header(record, "type").or_else(|| header(record, "eventType")).and_then(text);
+        let (id, event_type) = (id.and_then(text), event_type.and_then(text));
         let pair = Pair::new(key, record.value.as_deref(), text);
         let headers = record.headers.iter().map(|Header { key, value }| (&**key, value.as_deref()));
         let pairs: Vec<_> =
@@ -147,8 +147,19 @@ impl<'a> Pair<'a> {
     }
 }
 
+/// The hash of the position after a record. After a restore, an event may be republished at its old offset but after
+/// other records, and then only its leader epoch differs.
+pub(super) fn record_anchor(record: &ConsumedRecord) -> String {
+    digest(&[Some(record_hash(record).as_bytes()), Some(&record.leader_epoch.to_be_bytes())]).to_string()
+}
+
+/// The hash of a position that no readable record precedes.
+pub(super) fn batch_anchor(batch: [i64; 3]) -> String {
+    digest(&[Some(batch.map(i64::to_be_bytes).as_flattened())]).to_string()
+}
+
 /// Identifies a record at its place in a log. The hashes are stored, so their input must never change.
-pub(super) fn record_hash(record: &ConsumedRecord) -> Uuid {
+fn record_hash(record: &ConsumedRecord) -> Uuid {
     let numbers = [record.partition.into(), record.offset, record.timestamp_ms].map(i64::to_be_bytes);
     let (key, value) = (record.key.as_deref(), record.value.as_deref());
     digest(&[Some(record.topic.as_bytes()), Some(numbers.as_flattened()), key, value, header(record, "id")])
@@ -161,18 +172,13 @@ pub(super) fn record_bytes(record: &ConsumedRecord) -> usize {
     length(&record.key) + length(&record.value) + headers.sum::<usize>()
 }
 
-/// Identifies an event by its id. A database that has lost commits gives serial numbers and WAL positions out again, so
-/// those also need the same payload or commit time.
-fn event_hash(record: &ConsumedRecord, id: &[u8]) -> Uuid {
+/// Identifies an event by its id and content, because producers reuse ids, and so does a database that has lost commits.
+/// A captured change's payload has the time of its publication, so its commit time takes the payload's place.
+fn event_hash(record: &ConsumedRecord, id: &[u8], event_type: Option<&[u8]>) -> Uuid {
     let time = record.timestamp_ms.to_be_bytes();
     let is_change = id.iter().filter(|byte| !byte.is_ascii_hexdigit()).eq(b"/::");
-    let evidence = match record.value.as_deref() {
-        value if id.iter().all(u8::is_ascii_digit) => value,
-        _ if is_change => Some(&time[..]),
-        // A tombstone may have the id of the deletion that it follows.
-        value => value.map(|_| &[][..]),
-    };
-    digest(&[Some(record.topic.as_bytes()), record.key.as_deref(), Some(id), evidence])
+    let content = if is_change { Some(&time[..]) } else { record.value.as_deref() };
+    digest(&[Some(record.topic.as_bytes()), record.key.as_deref(), Some(id), event_type, content])
 }
 
 /// JSON would escape each control character with six bytes.

@@ -147,7 +147,7 @@ impl<'a> Database<'a> {
                     AS is_granted, NOT EXISTS (SELECT FROM pg_index WHERE indrelid = oid AND indisprimary) AS lacks_key
                 FROM pg_class WHERE relname IN ({})
                 UNION ALL
-                SELECT proname, pronamespace, NULL, proname NOT LIKE '%deliver' OR has_function_privilege(oid, 'EXECUTE'), false
+                SELECT proname, pronamespace, NULL, proname LIKE '%take' OR has_function_privilege(oid, 'EXECUTE'), false
                 FROM pg_proc WHERE proname IN ({})
                 UNION ALL
                 SELECT relname, relnamespace, NULL,
@@ -156,7 +156,7 @@ impl<'a> Database<'a> {
             ) o JOIN pg_namespace n ON n.oid = namespace WHERE nspname = {}",
             names(&TABLES),
             names(&FUNCTIONS),
- names(&[SEQUENCE]),
+            names(&[SEQUENCE]),
             literal(&table.schema)
         );
         let objects: Vec<Object> = self.rows(&query).await?;

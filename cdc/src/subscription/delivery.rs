@@ -3,29 +3,27 @@
 use std::collections::BTreeMap;
 
 use pillion_client::batches::{RecordsError, StreamError};
-use pillion_client::internal::{has_changed_source, is_start_occupied, positions};
-use pillion_client::{Assignment, Client, ClientError, ConsumedRecord, Consumer, Offset};
+use pillion_client::internal::{has_changed_source, positions, start_batches};
+use pillion_client::{Assignment, Client, ClientError, ConsumedRecord, Offset};
 use pillion_trace_context::telemetry::{self, RecordTracer};
 use pillion_trace_context::{causes, conventions};
-use tokio::sync::Semaphore;
 
-use super::batch::{Batch, record_bytes, record_hash};
+use super::batch::{Batch, batch_anchor, record_anchor, record_bytes};
 use super::config::SubscriptionConfig;
 use super::database::Database;
 use super::error::{Result, SubscriptionError};
 use super::position::{Log, Position, Start};
-use super::reading::{self, POLL_TIMEOUT};
+use super::reader::{BATCH_BYTES, Reader};
 use super::store::Store;
 
-const LARGE_BATCH_BYTES: usize = 768 << 10;
-/// A batch is copied several times on its way, so the subscriptions of a process write large ones in turn.
-static LARGE_BATCH: Semaphore = Semaphore::const_new(1);
+/// A batch is copied several times on its way, so a larger one waits for its turn.
+const LARGE_BATCH_BYTES: usize = 2 * BATCH_BYTES;
 
 /// After an error it must be dropped, because its positions may differ from the stored ones.
 pub(super) struct Delivery<'a> {
     config: &'a SubscriptionConfig,
     store: Store<'a>,
-    consumer: Consumer,
+    reader: Reader,
     tracer: Option<RecordTracer>,
     /// Sorted by topic and index, as in the consumer.
     partitions: Vec<Partition>,
@@ -52,13 +50,13 @@ impl<'a> Delivery<'a> {
         client: &Client,
         stored: Vec<(Log, Position)>,
     ) -> Result<Self> {
-        let mut consumer = reading::consumer(config, client);
+        let mut reader = Reader::new(config, client);
         let assignment =
             |log: &Log| Assignment { topic: log.topic.clone(), partition: log.partition, start: Offset::Earliest };
-        consumer.assign(stored.iter().map(|(log, _)| assignment(log)).collect()).await?;
+        reader.consumer.assign(stored.iter().map(|(log, _)| assignment(log)).collect()).await?;
         let partitions = stored.into_iter().map(|(log, position)| Partition { log, position, is_unverified: true });
         let tracer = telemetry::record_tracer_provider().map(|it| it.tracer(conventions::scope("pillion-cdc")));
-        let mut delivery = Self { config, store, consumer, tracer, partitions: partitions.collect() };
+        let mut delivery = Self { config, store, reader, tracer, partitions: partitions.collect() };
         for index in 0..delivery.partitions.len() {
             delivery.seek(index).await?;
         }
@@ -67,11 +65,23 @@ impl<'a> Delivery<'a> {
 
     /// Waits briefly for records, and delivers them.
     pub(super) async fn poll(&mut self) -> Result<Counts> {
-        let polled = self.consumer.poll(POLL_TIMEOUT).await;
-        if has_changed_source(&self.consumer) {
+        let polled = self.reader.poll().await;
+        if has_changed_source(&self.reader.consumer) {
             return Err(SubscriptionError::Changed);
         }
-        let records = polled.map_err(|error| self.explain(error))?;
+        let restarted = self.verify_batches()?;
+        let mut records = match polled {
+            // The partition has been moved since it met this record.
+            Err(ClientError::Records { topic, partition, offset, .. })
+                if self.reader.consumer.position(&topic, partition) != Some(offset) =>
+            {
+                Vec::new()
+            }
+            polled => polled.map_err(|error| self.explain(error))?,
+        };
+        records.retain(|record| {
+            !restarted.iter().any(|log| log.partition == record.partition && *log.topic == *record.topic)
+        });
         let mut records = self.verify(&records).await?;
         let oversized = records.iter().position(|(_, record)| record_bytes(record) > self.config.record_bytes_max);
         let rest = records.split_off(oversized.unwrap_or(records.len()));
@@ -85,11 +95,18 @@ impl<'a> Delivery<'a> {
         }
     }
 
+    /// Lets other subscriptions use the memory for large batches while this one does not poll.
+    pub(super) fn rest(&mut self) {
+        self.reader.end_turn();
+    }
+
     /// Stores the positions that only markers or aborted records have advanced, and returns all positions.
     pub(super) async fn flush(&mut self) -> Result<impl Iterator<Item = &Position>> {
         let mut moved = Vec::new();
-        for (partition, offset) in self.partitions.iter_mut().zip(positions(&self.consumer)) {
-            if let Some(offset) = offset.filter(|offset| *offset > partition.position.next_offset) {
+        for (partition, offset) in self.partitions.iter_mut().zip(positions(&self.reader.consumer)) {
+            if let Some(offset) =
+                offset.filter(|offset| !partition.is_unverified && *offset > partition.position.next_offset)
+            {
                 partition.position.next_offset = offset;
                 moved.push(&partition.position);
             }
@@ -99,6 +116,22 @@ impl<'a> Delivery<'a> {
             false => drop(self.store.deliver(Batch::default(), &moved, None).await?),
         }
         Ok(self.partitions.iter().map(|partition| &partition.position))
+    }
+
+    /// Restarts the partitions whose position matches a batch after that position, and returns their logs.
+    fn verify_batches(&mut self) -> Result<Vec<Log>> {
+        let batches = self.partitions.iter().zip(start_batches(&self.reader.consumer)).enumerate();
+        let matching =
+            batches.filter(|(_, (it, batch))| it.is_unverified && batch.map(batch_anchor) == it.position.last_hash);
+        let matching: Vec<_> = matching.map(|(index, _)| index).collect();
+        matching.into_iter().map(|index| self.accept(index).map(|()| self.partitions[index].log.clone())).collect()
+    }
+
+    /// Continues after the position without comparing a record.
+    fn accept(&mut self, index: usize) -> Result<()> {
+        let Partition { log, position, is_unverified } = &mut self.partitions[index];
+        *is_unverified = false;
+        Ok(self.reader.consumer.seek(&log.topic, log.partition, Offset::At(position.last_offset + 1))?)
     }
 
     /// Returns the new records with their partitions' indexes, and rewinds the partitions that do not match.
@@ -113,18 +146,19 @@ impl<'a> Delivery<'a> {
             if !*is_unverified {
                 accepted.push((index, record));
             } else if record.offset == position.last_offset {
-                *is_unverified = position.last_hash != Some(record_hash(record).to_string());
+                *is_unverified = position.last_hash != Some(record_anchor(record));
                 replaced.extend(is_unverified.then_some(index));
             }
         }
-        let offsets = self.partitions.iter().zip(positions(&self.consumer)).enumerate();
+        let offsets = self.partitions.iter().zip(positions(&self.reader.consumer)).enumerate();
         let passed = offsets.filter(|(_, (it, offset))| it.is_unverified && *offset > Some(it.position.last_offset));
         for index in passed.map(|(index, _)| index).collect::<Vec<_>>() {
-            let log = &self.partitions[index].log;
             let is_rewritten =
-                replaced.contains(&index) || is_start_occupied(&self.consumer, &log.topic, log.partition);
-            self.rewind(index, is_rewritten).await?;
-            self.seek(index).await?;
+                replaced.contains(&index) || start_batches(&self.reader.consumer).nth(index).flatten().is_some();
+            match self.rewind(index, is_rewritten).await? {
+                true => self.seek(index).await?,
+                false => self.accept(index)?,
+            }
         }
         Ok(accepted)
     }
@@ -133,7 +167,9 @@ impl<'a> Delivery<'a> {
     async fn write(&mut self, records: &[(usize, &ConsumedRecord)], is_whole: bool) -> Result<Counts> {
         let is_large = records.iter().map(|(_, record)| record_bytes(record)).sum::<usize>() > LARGE_BATCH_BYTES;
         let temporary = if is_large { Some(Database::connect(self.config).await?) } else { None };
-        let _turn = if is_large { LARGE_BATCH.acquire().await.ok() } else { None };
+        if is_large {
+            self.reader.take_turn().await;
+        }
         let (mut batch, mut last_records) = (Batch::default(), BTreeMap::new());
         for &(index, record) in records {
             batch.push(record, self.config, self.tracer.as_ref());
@@ -141,10 +177,10 @@ impl<'a> Delivery<'a> {
         }
         for (&index, record) in &last_records {
             let position = &mut self.partitions[index].position;
-            let read_to = self.consumer.position(&record.topic, record.partition).filter(|_| is_whole);
+            let read_to = self.reader.consumer.position(&record.topic, record.partition).filter(|_| is_whole);
             position.next_offset = read_to.unwrap_or(record.offset + 1);
             position.last_offset = record.offset;
-            position.last_hash = Some(record_hash(record).to_string());
+            position.last_hash = Some(record_anchor(record));
         }
         let moved: Vec<_> = last_records.keys().map(|index| &self.partitions[*index].position).collect();
         let delivered = self.store.deliver(batch, &moved, temporary.as_ref()).await? as u64;
@@ -165,21 +201,24 @@ impl<'a> Delivery<'a> {
                     continue;
                 }
             };
-            return Ok(self.consumer.seek(&log.topic, log.partition, Offset::At(offset))?);
+            return Ok(self.reader.consumer.seek(&log.topic, log.partition, Offset::At(offset))?);
         }
     }
 
-    async fn rewind(&mut self, index: usize, is_rewritten: bool) -> Result<()> {
+    /// Returns whether the position has changed.
+    async fn rewind(&mut self, index: usize, is_rewritten: bool) -> Result<bool> {
         let Partition { log, position, .. } = &mut self.partitions[index];
         let offset = position.last_offset;
-        *position = position.rewound(self.store.checkpoint_before(position).await?, log, is_rewritten);
+        let checkpoint = self.store.checkpoint_before(position).await?;
+        let Some(rewound) = position.rewound(checkpoint, log, is_rewritten) else { return Ok(false) };
+        *position = rewound;
         self.store.replace(std::slice::from_ref(position)).await?;
         if is_rewritten && !position.diverged {
             let (topic, partition, from) = (&log.topic, log.partition, position.next_offset);
             let message = "the log has lost a delivered record, so it is read again; delivered events are skipped";
             tracing::warn!(topic, partition, offset, from, "{message}");
         }
-        Ok(())
+        Ok(true)
     }
 
     fn explain(&self, error: ClientError) -> SubscriptionError {

@@ -1,5 +1,5 @@
-//! Measures the queue and deletes expired ids. It has its own connection, so it never delays a delivery, and it keeps
-//! running while the subscription is paused.
+//! Measures the queue, records deferred failures and deletes expired ids. It has its own connection, so it never delays
+//! a delivery, and it keeps running while the subscription is paused.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -10,7 +10,8 @@ use super::config::SubscriptionConfig;
 use super::database::Database;
 use super::error::Result;
 use super::queue::Queue;
-use super::status::{SubscriptionState, SubscriptionStatus};
+use super::status::SubscriptionState::{Degraded, Delivering, Full, Paused};
+use super::status::SubscriptionStatus;
 use crate::postgres::quoting::literal;
 
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -32,7 +33,10 @@ pub(super) async fn run(config: &SubscriptionConfig, status: &SubscriptionStatus
 async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> Result<Infallible> {
     let database = Database::open(config, false).await?;
     let mut next_warning = Instant::now();
+    let [fail, failures] = ["_fail", "_failures"].map(|suffix| database.name(suffix));
+    let record_failures = format!("SELECT count({fail}(seq, error)) FROM {failures}");
     loop {
+        database.value::<u64>(&record_failures).await?;
         let started = Instant::now();
         let queue = Queue::read(&database, FAILING_EVENTS_MAX).await?;
         // A large table is read less often.
@@ -45,9 +49,9 @@ async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> R
         }
         let (state, error) = status.update(|status| {
             status.queue = Some(queue);
-            (status.state, status.error.clone())
+            (status.state, status.error.clone().filter(|_| status.state == Paused))
         });
-        if matches!(state, SubscriptionState::Paused | SubscriptionState::Delivering | SubscriptionState::Full) {
+        if matches!(state, Paused | Delivering | Degraded | Full) {
             // Doctor and `subscription status` read the reason for a pause here.
             let (owner, error) = (database.name("_owner"), error.as_deref().map_or("NULL".to_owned(), literal));
             let statement = format!(
@@ -57,7 +61,7 @@ async fn maintain(config: &SubscriptionConfig, status: &SubscriptionStatus) -> R
             database.value::<()>(&statement).await?;
         }
         // A subscription that is held up may have duplicates in its backlog.
-        if state == SubscriptionState::Delivering || state == SubscriptionState::Full && !is_stuck {
+        if matches!(state, Delivering | Degraded) || state == Full && !is_stuck {
             for suffix in ["_checkpoints", "_ids"] {
                 while prune(&database, suffix).await? == PRUNED_ROWS_MAX && Instant::now() < next {}
             }

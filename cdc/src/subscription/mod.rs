@@ -3,6 +3,7 @@
 //! Offsets, remembered ids, waiting events and the handlers' changes are all in one database, so whatever a crash or a
 //! failover loses, it loses together. `schema.sql` has the tables and the handlers' functions.
 
+mod anchor;
 mod batch;
 mod config;
 mod database;
@@ -12,7 +13,7 @@ mod maintenance;
 mod offsets;
 mod position;
 mod queue;
-mod reading;
+mod reader;
 mod schema;
 mod session;
 mod status;

@@ -5,10 +5,10 @@ use pillion_client::internal::reset::{self, Planned, Target};
 use pillion_client::{Admin, IsolationLevel};
 use serde::Serialize;
 
+use super::anchor::positions_at;
 use super::config::SubscriptionConfig;
 use super::database::Database;
 use super::error::Result;
-use super::reading::positions_at;
 use super::store::{self, Store};
 use super::topics::{self, Topics};
 
@@ -55,8 +55,10 @@ pub async fn offsets(config: &SubscriptionConfig) -> Result<Offsets> {
     let is_running = database.value(&recent).await?;
     let mut offsets = Offsets { missing_topics: topics.missing(), is_running, ..Offsets::default() };
     for log in logs {
-        let position = positions.get(&(log.topic.clone(), log.partition));
-        offsets.problems.extend(position.and_then(|it| it.start(&log, &config.name).err()).map(|it| it.to_string()));
+        let position = positions.get(&(log.topic.clone(), log.partition)).map(|it| it.updated(&log));
+        offsets
+            .problems
+            .extend(position.as_ref().and_then(|it| it.start(&log, &config.name).err()).map(|it| it.to_string()));
         let offset = position.map(|position| position.next_offset);
         let lag = (log.end - offset.unwrap_or(log.start)).max(0);
         offsets.partitions.push(PartitionOffsets { topic: log.topic, partition: log.partition, offset, lag });
@@ -67,6 +69,7 @@ pub async fn offsets(config: &SubscriptionConfig) -> Result<Offsets> {
             database.value(&format!("SELECT to_json(error) FROM {}", database.name("_owner"))).await?;
         offsets.problems.extend(pause.map(|reason| format!("its last run was paused: {reason}")));
     }
+    offsets.problems.extend(topics.deleted(&positions).iter().map(|topic| topics::deletion(topic, &config.name)));
     Ok(offsets)
 }
 
@@ -81,7 +84,7 @@ pub enum ResetMode {
     MoveAndForget,
 }
 
-/// Moves the offsets of the subscribed partitions that `is_selected` accepts.
+/// Moves the offsets of the subscribed partitions that `is_selected` accepts. Those of a deleted topic are removed.
 ///
 /// # Errors
 /// As [`offsets`].
@@ -94,7 +97,8 @@ pub async fn reset(
     let database = Database::open(config, false).await?;
     let client = topics::connect(config).await?;
     let admin = client.admin();
-    let mut logs = list_topics(&admin, &database).await?.logs(&admin).await?;
+    let topics = list_topics(&admin, &database).await?;
+    let mut logs = topics.logs(&admin).await?;
     logs.retain(|log| is_selected(&log.topic, log.partition));
     let positions = store::positions(&database).await?;
     let stored = logs.iter().map(|log| {
@@ -112,9 +116,15 @@ pub async fn reset(
             plans.push(plan.clone());
         }
     }
-    if mode != ResetMode::Preview && !moved.is_empty() {
+    let mut deleted = topics.deleted(&positions);
+    deleted.retain(|topic| is_selected(topic, 0));
+    for position in positions.values().filter(|position| deleted.contains(&position.topic)) {
+        let (topic, partition, current) = (position.topic.clone(), position.partition, Some(position.next_offset));
+        plans.push(Planned { topic, partition, current, offset: 0, note: Some("the topic was deleted") });
+    }
+    if mode != ResetMode::Preview && !plans.is_empty() {
         let moved = positions_at(config, &client, &moved).await?;
-        Store::open(&database).await?.0.reset(&moved, mode == ResetMode::MoveAndForget).await?;
+        Store::open(&database).await?.0.reset(&moved, &deleted, mode == ResetMode::MoveAndForget).await?;
     }
     Ok(plans)
 }

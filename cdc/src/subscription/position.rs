@@ -9,17 +9,22 @@ use uuid::Uuid;
 
 use super::error::{Result, SubscriptionError};
 
+/// A restore from a backup raises the leader epoch by about twice this, and an election by one.
+const RESTORE_EPOCHS: i32 = 5000;
+
 /// A row of the offsets table.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Position {
     pub(super) topic: String,
     pub(super) partition: i32,
     pub(super) topic_id: String,
+    /// The leader epoch when a session last found this topic.
+    leader_epoch: i32,
     /// Only markers and aborted records lie between `last_offset` and this offset.
     pub(super) next_offset: i64,
     /// The offset of the last delivered record, or the one before the start.
     pub(super) last_offset: i64,
-    /// `None` if no record is known before the position.
+    /// The hash of the record or batch at `last_offset`. It is nil if that had been deleted, and `None` if unknown.
     pub(super) last_hash: Option<String>,
     /// Whether no checkpoint matched. It is stored because the evidence disappears as the log grows.
     pub(super) diverged: bool,
@@ -39,6 +44,9 @@ pub(super) struct Log {
     pub(super) topic: String,
     pub(super) partition: i32,
     pub(super) topic_id: Uuid,
+    pub(super) leader_epoch: i32,
+    /// The leader epoch of the first record, or the current one.
+    pub(super) start_epoch: i32,
     pub(super) start: i64,
     /// The high watermark.
     pub(super) end: i64,
@@ -62,10 +70,21 @@ impl Position {
             topic: log.topic.clone(),
             partition: log.partition,
             topic_id: log.topic_id.to_string(),
+            leader_epoch: log.leader_epoch,
             next_offset: offset,
             last_offset: offset - 1,
-            last_hash: None,
+            last_hash: (1..=log.start).contains(&offset).then(|| Uuid::nil().to_string()),
             diverged: false,
+        }
+    }
+
+    /// The position to store at a session's start. A topic that was lost in a restore and created again is read from its
+    /// start, like any log that the restore has shortened.
+    pub(super) fn updated(&self, log: &Log) -> Self {
+        match self.is_of_other_topic(log) {
+            true if log.start_epoch.saturating_sub(self.leader_epoch) >= RESTORE_EPOCHS => Self::at(log, 0),
+            true => self.clone(),
+            false => Self { leader_epoch: log.leader_epoch, ..self.clone() },
         }
     }
 
@@ -101,9 +120,9 @@ impl Position {
     }
 
     /// The position to try after this one has not matched. Unless the log `is_rewritten`, the last delivered record is
-    /// only absent, as it is after compaction.
-    pub(super) fn rewound(&self, checkpoint: Option<Checkpoint>, log: &Log, is_rewritten: bool) -> Self {
-        match checkpoint {
+    /// only absent, as it is after compaction, and without a checkpoint the position stays.
+    pub(super) fn rewound(&self, checkpoint: Option<Checkpoint>, log: &Log, is_rewritten: bool) -> Option<Self> {
+        Some(match checkpoint {
             // The rewritten records may be among the deleted ones, so this position reports a gap.
             Some(Checkpoint { next_offset, .. }) if is_rewritten && next_offset < log.start => {
                 Self::at(log, next_offset)
@@ -113,8 +132,8 @@ impl Position {
                 Self { last_offset, last_hash, ..Self::at(log, next_offset) }
             }
             _ if is_rewritten => Self { diverged: true, ..self.clone() },
-            _ => Self { last_hash: None, ..self.clone() },
-        }
+            _ => return None,
+        })
     }
 
     /// Clusters before Kafka 2.8 have no topic ids.

@@ -7,8 +7,6 @@ use super::database::Database;
 use super::error::Result;
 use crate::postgres::quoting::literal;
 
-/// The most events that a retry or a discard lists.
-const LISTED_MAX: usize = 1000;
 /// The fields of a [`QueuedEvent`] but `backlog`, for a row `e`.
 const FIELDS: &str = r#"e.seq, left(e.id, 200) AS id, left(e.type, 200) AS type, left(e.key, 200) AS key, e.topic,
     e.partition, e.record_offset AS offset, e.attempts, left(e.error, 2000) AS error,
@@ -79,7 +77,7 @@ pub enum Selection {
 pub struct Affected {
     /// The number of events.
     pub count: u64,
-    /// The first 1,000 of them.
+    /// The first of them.
     pub events: Vec<QueuedEvent>,
 }
 
@@ -91,20 +89,24 @@ pub async fn queue(config: &SubscriptionConfig, limit: u32) -> Result<Queue> {
     Queue::read(&Database::open(config, false).await?, limit).await
 }
 
-/// Ends the backoff of events, and wakes the workers.
+/// Ends the backoff of events, wakes the workers, and lists at most `limit` of the events. It skips those that a
+/// handler has taken.
 ///
 /// # Errors
-/// If the database or its tables cannot be used, or a handler holds one of the events for ten seconds.
-pub async fn retry(config: &SubscriptionConfig, selection: &Selection) -> Result<Affected> {
-    change(config, &format!("UPDATE {} e SET retry_at = now()", config.table.quoted()), selection).await
+/// If the database or its tables cannot be used.
+pub async fn retry(config: &SubscriptionConfig, selection: &Selection, limit: u32) -> Result<Affected> {
+    let table = config.table.quoted();
+    let free = format!("SELECT seq FROM {table} WHERE {} FOR UPDATE SKIP LOCKED", condition(config, selection));
+    change(config, &format!("UPDATE {table} e SET retry_at = now() WHERE seq IN ({free})"), limit).await
 }
 
-/// Deletes events, which releases their keys. Their records stay in the topic.
+/// Deletes events, which releases their keys, and lists at most `limit` of them. Their records stay in the topic.
 ///
 /// # Errors
-/// As [`retry`].
-pub async fn discard(config: &SubscriptionConfig, selection: &Selection) -> Result<Affected> {
-    change(config, &format!("DELETE FROM {} e", config.table.quoted()), selection).await
+/// As [`retry`], or if a handler holds one of the events for ten seconds.
+pub async fn discard(config: &SubscriptionConfig, selection: &Selection, limit: u32) -> Result<Affected> {
+    change(config, &format!("DELETE FROM {} e WHERE {}", config.table.quoted(), condition(config, selection)), limit)
+        .await
 }
 
 impl Queue {
@@ -139,21 +141,24 @@ impl Queue {
     }
 }
 
-async fn change(config: &SubscriptionConfig, action: &str, selection: &Selection) -> Result<Affected> {
+fn condition(config: &SubscriptionConfig, selection: &Selection) -> String {
     let failing = |key: &str| format!("attempts > 0 AND key = {}", literal(key));
-    let condition = match selection {
+    match selection {
         Selection::Events(numbers) => format!("seq = ANY (ARRAY{numbers:?}::bigint[])"),
         Selection::Key(key) => failing(key),
         Selection::KeyWithBacklog(key) => {
             format!("lane IN (SELECT lane FROM {} WHERE {})", config.table.quoted(), failing(key))
         }
         Selection::Failing => "attempts > 0".to_owned(),
-    };
+    }
+}
+
+async fn change(config: &SubscriptionConfig, statement: &str, limit: u32) -> Result<Affected> {
     let statements = format!(
         "SELECT pg_notify({}, '');
-         WITH changed AS ({action} WHERE {condition} RETURNING {FIELDS})
+         WITH changed AS ({statement} RETURNING {FIELDS})
          SELECT json_build_object('count', (SELECT count(*) FROM changed),
-            'events', ARRAY(SELECT to_json(c) FROM changed c ORDER BY seq LIMIT {LISTED_MAX}))",
+            'events', ARRAY(SELECT to_json(c) FROM changed c ORDER BY seq LIMIT {limit}))",
         literal(&config.table.name)
     );
     Database::open(config, false).await?.value(&statements).await

@@ -6,7 +6,7 @@ use crate::postgres::quoting::{identifier, literal};
 /// The comment of each table. It has the format version, and keeps connectors from capturing the table.
 pub(super) const COMMENT: &str = "pillion: subscription, format 1";
 /// The suffixes of the tables' names.
-pub(super) const TABLES: [&str; 5] = ["", "_owner", "_offsets", "_checkpoints", "_ids"];
+pub(super) const TABLES: [&str; 6] = ["", "_failures", "_owner", "_offsets", "_checkpoints", "_ids"];
 /// The suffix that PostgreSQL gives to the sequence of `seq`.
 pub(super) const SEQUENCE: &str = "_seq_seq";
 /// The suffixes of the functions' names.
@@ -45,16 +45,18 @@ pub(super) fn object(table: &TableName, suffix: &str) -> String {
 /// The privileges of pillion's role, or of the workers'.
 pub(super) fn grants(table: &TableName, role: &str, is_worker: bool) -> Vec<String> {
     let (privileges, tables, functions) = match is_worker {
-        true => ("SELECT, UPDATE, DELETE", &TABLES[..1], &FUNCTIONS[..2]),
-        false => ("SELECT, INSERT, UPDATE, DELETE, TRUNCATE", &TABLES[..], &FUNCTIONS[2..]),
+        true => ("SELECT, UPDATE, DELETE", &TABLES[..2], &FUNCTIONS[..2]),
+        false => ("SELECT, INSERT, UPDATE, DELETE, TRUNCATE", &TABLES[..], &FUNCTIONS[1..]),
     };
     let list = |suffixes: &[&str]| suffixes.iter().map(|suffix| object(table, suffix)).collect::<Vec<_>>().join(", ");
     let role = identifier(role);
-    let mut grants = vec![
+    vec![
         format!("GRANT USAGE ON SCHEMA {} TO {role};", identifier(&table.schema)),
         format!("GRANT {privileges} ON {} TO {role};", list(tables)),
         format!("GRANT EXECUTE ON FUNCTION {} TO {role};", list(functions)),
-    ];
-    grants.extend((!is_worker).then(|| format!("GRANT USAGE, UPDATE ON SEQUENCE {} TO {role};", list(&[SEQUENCE]))));
-    grants
+        match is_worker {
+            true => format!("GRANT INSERT ON {} TO {role};", list(&["_failures"])),
+            false => format!("GRANT USAGE, UPDATE ON SEQUENCE {} TO {role};", list(&[SEQUENCE])),
+        },
+    ]
 }

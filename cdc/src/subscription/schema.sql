@@ -21,6 +21,14 @@ CREATE TABLE IF NOT EXISTS {table} (
 CREATE INDEX IF NOT EXISTS {index_lane} ON {table} (lane, seq) WHERE lane IS NOT NULL;
 CREATE INDEX IF NOT EXISTS {index_retry} ON {table} (retry_at) WHERE retry_at IS NOT NULL;
 
+-- Failures of events that another worker had already taken again. Nobody else takes such an event until that worker or
+-- pillion has recorded the failure, or the longest backoff has passed.
+CREATE TABLE IF NOT EXISTS {table_failures} (
+    seq       bigint PRIMARY KEY,
+    error     text,
+    failed_at timestamptz NOT NULL DEFAULT now()
+);
+
 -- The subscription that owns these tables. Each of its writes replaces the token, which fences a second process.
 CREATE TABLE IF NOT EXISTS {table_owner} (
     only_row boolean PRIMARY KEY DEFAULT true CHECK (only_row),
@@ -33,13 +41,14 @@ CREATE TABLE IF NOT EXISTS {table_owner} (
 
 -- Each partition's position, with a hash of the last delivered record, which reveals a log that was rewritten.
 CREATE TABLE IF NOT EXISTS {table_offsets} (
-    topic       text,
-    partition   integer,
-    topic_id    uuid NOT NULL,
-    next_offset bigint NOT NULL,
-    last_offset bigint NOT NULL,
-    last_hash   uuid,
-    diverged    boolean NOT NULL DEFAULT false,
+    topic        text,
+    partition    integer,
+    topic_id     uuid NOT NULL,
+    leader_epoch integer NOT NULL,
+    next_offset  bigint NOT NULL,
+    last_offset  bigint NOT NULL,
+    last_hash    uuid,
+    diverged     boolean NOT NULL DEFAULT false,
     PRIMARY KEY (topic, partition)
 ) WITH (fillfactor = 50);
 
@@ -64,6 +73,7 @@ CREATE TABLE IF NOT EXISTS {table_ids} (
 CREATE INDEX IF NOT EXISTS {index_ids_age} ON {table_ids} (stored_at);
 
 COMMENT ON TABLE {table} IS {comment};
+COMMENT ON TABLE {table_failures} IS {comment};
 COMMENT ON TABLE {table_owner} IS {comment};
 COMMENT ON TABLE {table_offsets} IS {comment};
 COMMENT ON TABLE {table_checkpoints} IS {comment};
@@ -82,6 +92,8 @@ BEGIN
     FOR taken IN
         SELECT e.seq FROM {table} e
         WHERE (e.retry_at IS NULL OR e.retry_at <= statement_timestamp())
+          AND e.seq <> ALL (ARRAY(
+              SELECT d.seq FROM {table_failures} d WHERE d.seq > 0 AND d.failed_at > now() - interval '5 minutes'))
           AND CASE
               WHEN e.lane IS NULL THEN true
               -- This skips a failing key's backlog without an index lookup for each row.
@@ -102,16 +114,24 @@ $pillion$;
 -- Records a failure after the handler's rollback, and delays the event's key. Returns false if the event is gone.
 CREATE OR REPLACE FUNCTION {table_fail}(event_seq bigint, reason text) RETURNS boolean
 LANGUAGE plpgsql AS $pillion$
+DECLARE
+    is_recorded boolean;
 BEGIN
     UPDATE {table} e
     SET attempts = e.attempts + 1, error = left(reason, 2000),
         retry_at = clock_timestamp() + make_interval(secs => least(2 ^ least(e.attempts, 9), 300))
-    WHERE e.seq = event_seq;
-    IF NOT FOUND AND current_setting('pillion.has_taken', true) = 'on' THEN
+    WHERE e.seq = (SELECT l.seq FROM {table} l WHERE l.seq = event_seq FOR UPDATE SKIP LOCKED);
+    is_recorded := FOUND;
+    IF NOT is_recorded AND EXISTS (SELECT FROM {table} e WHERE e.seq = event_seq) THEN
+        INSERT INTO {table_failures} (seq, error) VALUES (event_seq, left(reason, 2000)) ON CONFLICT DO NOTHING;
+        RETURN true;
+    END IF;
+    IF NOT is_recorded AND current_setting('pillion.has_taken', true) = 'on' THEN
         RAISE 'this transaction has taken an event, and committing it would lose the event'
             USING HINT = 'Roll back first, and then record the failure.';
     END IF;
-    RETURN FOUND;
+    DELETE FROM {table_failures} d WHERE d.seq = event_seq;
+    RETURN is_recorded;
 END
 $pillion$;
 
@@ -145,11 +165,17 @@ BEGIN
         SET next_offset = moved.next_offset, last_offset = moved.last_offset, last_hash = moved.last_hash
         WHERE topic = moved.topic AND partition = moved.partition;
     END LOOP;
-    WITH remembered AS (
-        INSERT INTO {table_ids} (hash) SELECT unnest(hashes)
-        ON CONFLICT (hash) DO UPDATE SET stored_at = now() RETURNING hash, xmax <> 0 AS was_known
-    )
-    SELECT ARRAY(SELECT array_position(hashes, hash) FROM remembered WHERE was_known) INTO duplicates;
+    -- Duplicates are rare, and ON CONFLICT searches the index twice.
+    BEGIN
+        INSERT INTO {table_ids} (hash) SELECT unnest(hashes);
+        duplicates := ARRAY[]::bigint[];
+    EXCEPTION WHEN unique_violation THEN
+        WITH remembered AS (
+            INSERT INTO {table_ids} (hash) SELECT unnest(hashes)
+            ON CONFLICT (hash) DO UPDATE SET stored_at = now() RETURNING hash, xmax <> 0 AS was_known
+        )
+        SELECT ARRAY(SELECT array_position(hashes, hash) FROM remembered WHERE was_known) INTO duplicates;
+    END;
     IF cardinality(duplicates) < cardinality(hashes) THEN
         -- Logical replication copies the rows without the sequence, and new events must follow the waiting ones.
         issued := coalesce(pg_sequence_last_value({sequence}), 0);
@@ -157,9 +183,13 @@ BEGIN
         INSERT INTO {table} (id, type, key, payload, encoding, headers, tracingspancontext, topic, partition,
             record_offset, record_time, lane)
         SELECT id, type, key, payload, encoding, headers::jsonb, context, topic, partition, record_offset, record_time, lane
-        FROM unnest(ids, types, keys, payloads, encodings, header_lists, contexts, topic_names, partitions, offsets, times, lanes)
-            WITH ORDINALITY AS e (id, type, key, payload, encoding, headers, context, topic, partition, record_offset, record_time, lane, n)
-        WHERE n <> ALL (duplicates) ORDER BY n;
+        -- In FROM, unnest would first copy each array into a tuple store.
+        FROM (
+            SELECT unnest(ids), unnest(types), unnest(keys), unnest(payloads), unnest(encodings), unnest(header_lists),
+                unnest(contexts), unnest(topic_names), unnest(partitions), unnest(offsets), unnest(times), unnest(lanes),
+                generate_series(1, cardinality(hashes))
+        ) AS e (id, type, key, payload, encoding, headers, context, topic, partition, record_offset, record_time, lane, n)
+        WHERE n <> ALL (duplicates);
         PERFORM pg_notify({channel}, '');
     END IF;
     RETURN duplicates;

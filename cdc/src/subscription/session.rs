@@ -10,12 +10,12 @@ use regex_lite::Regex;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use super::anchor::positions_at;
 use super::config::SubscriptionConfig;
 use super::database::Database;
 use super::delivery::Delivery;
 use super::error::{Result, SubscriptionError};
 use super::position::{Log, Position};
-use super::reading::positions_at;
 use super::status::{SubscriptionState, SubscriptionStatus};
 use super::store::{Positions, Store};
 use super::topics::{self, Topics};
@@ -35,6 +35,8 @@ struct Session<'a> {
     client: Client,
     /// The stored positions, for the consumer group.
     offsets: Mutex<Vec<CommittedOffset>>,
+    /// The report of a deleted topic. The other topics are still delivered.
+    problem: Option<String>,
     /// Ends the session between two batches.
     topics_changed: CancellationToken,
 }
@@ -47,16 +49,11 @@ pub(super) async fn run(config: &SubscriptionConfig, status: &SubscriptionStatus
     let (mut store, positions) = Store::open(database).await?;
     let admin = client.admin();
     let topics = Topics::list(&admin, config, &positions).await?;
-    let missing = topics.missing();
-    if status.update(|it| std::mem::replace(&mut it.missing_topics, missing.clone())) != missing && !missing.is_empty()
-    {
-        for topic in missing {
-            match positions.contains_key(&(topic.clone(), 0)) {
-                true => {
-                    tracing::warn!(topic, "a subscribed topic was deleted, with any events that were not delivered")
-                }
-                false => tracing::info!(topic, "the subscription is waiting for a topic that does not exist"),
-            }
+    topics.check_size(config)?;
+    let (missing, deleted) = (topics.missing(), topics.deleted(&positions));
+    if status.update(|it| std::mem::replace(&mut it.missing_topics, missing.clone())) != missing {
+        for topic in missing.iter().filter(|topic| !deleted.contains(topic)) {
+            tracing::info!(topic, "the subscription is waiting for a topic that does not exist");
         }
     }
     let stored = register(config, &client, &mut store, positions, topics.logs(&admin).await?).await?;
@@ -67,6 +64,7 @@ pub(super) async fn run(config: &SubscriptionConfig, status: &SubscriptionStatus
         database,
         client,
         offsets: Mutex::default(),
+        problem: deleted.first().map(|topic| topics::deletion(topic, &config.name)),
         topics_changed: CancellationToken::new(),
     };
     tokio::select! {
@@ -87,7 +85,7 @@ async fn register(
 ) -> Result<Vec<(Log, Position)>> {
     let earlier = store.selection.replace(config.selection());
     let subscribed = earlier.as_deref().and_then(|pattern| Regex::new(pattern).ok());
-    let mut starts = Vec::new();
+    let (mut starts, mut changed) = (Vec::new(), Vec::new());
     for logs in logs.chunk_by(|one, other| one.topic == other.topic) {
         let topic = &logs[0].topic;
         let ends = match config.starts_at_end && !subscribed.as_ref().is_some_and(|it| it.is_match(topic)) {
@@ -95,16 +93,22 @@ async fn register(
             false => Vec::new(),
         };
         for (index, log) in logs.iter().enumerate() {
-            if !positions.contains_key(&(topic.clone(), log.partition)) {
+            if let Some(stored) = positions.get(&(topic.clone(), log.partition)) {
+                let updated = stored.updated(log);
+                if updated.topic_id != stored.topic_id && index == 0 {
+                    tracing::warn!(topic, "the topic was created again after a restore; delivered events are skipped");
+                }
+                changed.extend((updated != *stored).then_some(updated));
+            } else {
                 starts.push((log, ends.get(index).and_then(|end| end.offset).unwrap_or(log.start).min(log.end)));
             }
         }
     }
-    let added = positions_at(config, client, &starts).await?;
-    if !added.is_empty() || earlier != store.selection {
-        store.replace(&added).await?;
+    changed.extend(positions_at(config, client, &starts).await?);
+    if !changed.is_empty() || earlier != store.selection {
+        store.replace(&changed).await?;
     }
-    positions.extend(added.into_iter().map(|it| ((it.topic.clone(), it.partition), it)));
+    positions.extend(changed.into_iter().map(|it| ((it.topic.clone(), it.partition), it)));
     Ok(logs
         .into_iter()
         .filter_map(|log| positions.remove(&(log.topic.clone(), log.partition)).map(|it| (log, it)))
@@ -122,8 +126,13 @@ impl Session<'_> {
             if room == 0 {
                 room = self.config.pending_max.saturating_sub(self.database.value(&count).await?);
             }
-            let state = if room == 0 { SubscriptionState::Full } else { SubscriptionState::Delivering };
+            let state = match room {
+                0 => SubscriptionState::Full,
+                _ if self.problem.is_some() => SubscriptionState::Degraded,
+                _ => SubscriptionState::Delivering,
+            };
             if room == 0 {
+                delivery.rest();
                 sleep(delay).await;
                 delay = CHECK_INTERVAL.min(delay * 2);
             } else {
@@ -134,8 +143,13 @@ impl Session<'_> {
                     status.duplicates += counts.duplicates;
                 });
             }
-            if (!was_paused || started.elapsed() >= RECOVERY_TIME) && self.status.set(state, None).is_some() {
-                tracing::info!("the subscription has resumed");
+            if (!was_paused || started.elapsed() >= RECOVERY_TIME)
+                && self.status.set(state, self.problem.clone()) != self.problem
+            {
+                match &self.problem {
+                    Some(reason) => tracing::warn!(reason, "the subscription delivers only its other topics"),
+                    None => tracing::info!("the subscription has resumed"),
+                }
             }
             if flushed.elapsed() >= CHECK_INTERVAL {
                 let offsets = delivery.flush().await?.map(committed).collect();

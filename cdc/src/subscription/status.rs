@@ -22,16 +22,18 @@ pub enum SubscriptionState {
     Full,
     /// An operator has to act. The subscription is retried meanwhile.
     Paused,
+    /// A topic was deleted, and it delivers the others.
+    Degraded,
 }
 
 impl SubscriptionState {
     /// Every state.
-    pub const ALL: [Self; 6] =
-        [Self::Starting, Self::Standby, Self::Waiting, Self::Delivering, Self::Full, Self::Paused];
+    pub const ALL: [Self; 7] =
+        [Self::Starting, Self::Standby, Self::Waiting, Self::Delivering, Self::Full, Self::Paused, Self::Degraded];
 
     /// The name in metrics and JSON.
     pub fn name(self) -> &'static str {
-        ["starting", "standby", "waiting", "delivering", "full", "paused"][self as usize]
+        ["starting", "standby", "waiting", "delivering", "full", "paused", "degraded"][self as usize]
     }
 }
 
@@ -40,7 +42,7 @@ impl SubscriptionState {
 pub struct SubscriptionSnapshot {
     /// Its activity.
     pub state: SubscriptionState,
-    /// The reason why it is waiting or paused.
+    /// The reason why it is waiting, paused or degraded.
     pub error: Option<String>,
     /// The events inserted into the table.
     pub delivered: u64,

@@ -72,10 +72,20 @@ impl<'a> Store<'a> {
     }
 
     /// Replaces positions whatever the token is, which fences a running subscription.
-    pub(super) async fn reset(self, positions: &[Position], forgets_ids: bool) -> Result<()> {
-        let [owner, checkpoints, ids] = ["_owner", "_checkpoints", "_ids"].map(|suffix| self.database.name(suffix));
+    pub(super) async fn reset(
+        self,
+        positions: &[Position],
+        deleted_topics: &[String],
+        forgets_ids: bool,
+    ) -> Result<()> {
+        let [owner, offsets, checkpoints, ids] =
+            ["_owner", "_offsets", "_checkpoints", "_ids"].map(|suffix| self.database.name(suffix));
         // The first statement waits for a running delivery, so that the others see its rows.
         let mut statements = format!("UPDATE {owner} SET error = NULL;");
+        for topic in deleted_topics.iter().map(|topic| literal(topic)) {
+            statements
+                .extend([&offsets, &checkpoints].map(|table| format!("DELETE FROM {table} WHERE topic = {topic};")));
+        }
         if forgets_ids {
             statements.push_str(&format!("TRUNCATE {checkpoints}, {ids};"));
         }
@@ -115,6 +125,7 @@ impl<'a> Store<'a> {
              moved AS (
                 INSERT INTO {offsets} SELECT p.* FROM jsonb_populate_recordset(NULL::{offsets}, {positions}) p, fence
                 ON CONFLICT (topic, partition) DO UPDATE SET topic_id = excluded.topic_id, diverged = excluded.diverged,
+                    leader_epoch = excluded.leader_epoch,
                     next_offset = excluded.next_offset, last_offset = excluded.last_offset, last_hash = excluded.last_hash
                 RETURNING *),
              outdated AS (

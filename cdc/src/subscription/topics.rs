@@ -13,6 +13,8 @@ use super::position::Log;
 use super::store::Positions;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// The most partitions that a pattern may add to those of the named topics.
+const MATCHED_PARTITIONS_MAX: usize = 2000;
 
 pub(super) async fn connect(config: &SubscriptionConfig) -> Result<Client> {
     let config = ClientConfig {
@@ -23,6 +25,14 @@ pub(super) async fn connect(config: &SubscriptionConfig) -> Result<Client> {
         ..ClientConfig::default()
     };
     Ok(Client::connect(config).await?)
+}
+
+/// The report of a deleted topic, with its fix.
+pub(super) fn deletion(topic: &str, subscription: &str) -> String {
+    format!(
+        "topic {topic} was deleted or lost in a restore, with any events that were not delivered. To accept that, run \
+         `pillion subscription reset {subscription} --topic {topic} --to start --execute`"
+    )
 }
 
 pub(super) struct Topics {
@@ -45,6 +55,20 @@ impl Topics {
         Ok(Self { existing: topics.find(admin).await?, ..topics })
     }
 
+    /// Fails if the pattern selects too much.
+    pub(super) fn check_size(&self, config: &SubscriptionConfig) -> Result<()> {
+        let matched: usize =
+            self.existing.iter().filter(|(name, _)| !config.topics.contains(name)).map(|(_, it)| it.1).sum();
+        if matched > MATCHED_PARTITIONS_MAX {
+            return Err(SubscriptionError::Fatal(format!(
+                "subscription.{}.topics.pattern selects {matched} partitions, and the limit is {MATCHED_PARTITIONS_MAX}. \
+                 Narrow the pattern, or name topics in `topics`",
+                config.name
+            )));
+        }
+        Ok(())
+    }
+
     pub(super) async fn have_changed(&self, admin: &Admin) -> Result<bool> {
         Ok(self.find(admin).await? != self.existing)
     }
@@ -52,6 +76,11 @@ impl Topics {
     /// The expected topics that do not exist.
     pub(super) fn missing(&self) -> Vec<String> {
         self.expected.iter().filter(|name| !self.existing.contains_key(*name)).cloned().collect()
+    }
+
+    /// The missing topics that have been read before.
+    pub(super) fn deleted(&self, positions: &Positions) -> Vec<String> {
+        self.missing().into_iter().filter(|topic| positions.contains_key(&(topic.clone(), 0))).collect()
     }
 
     async fn find(&self, admin: &Admin) -> Result<Existing> {
@@ -74,12 +103,22 @@ impl Topics {
         for (topic, &(topic_id, count)) in &self.existing {
             let starts = admin.list_offsets(topic, Offset::Earliest).await?;
             let ends = admin.list_offsets(topic, Offset::Latest).await?;
-            if starts.len() != count || ends.len() != count {
+            let described = admin.describe_topics(std::slice::from_ref(topic)).await?.pop();
+            let partitions = described.filter(|it| it.topic_id == topic_id).map(|it| it.partitions).unwrap_or_default();
+            if partitions.len() != count || starts.len() != count || ends.len() != count {
                 return Err(SubscriptionError::Changed);
             }
-            for (first, last) in starts.iter().zip(ends) {
+            for ((first, last), current) in starts.iter().zip(ends).zip(partitions) {
                 let (start, end) = first.offset.zip(last.offset).ok_or(SubscriptionError::Changed)?;
-                logs.push(Log { topic: topic.clone(), partition: first.partition, topic_id, start, end });
+                logs.push(Log {
+                    topic: topic.clone(),
+                    partition: first.partition,
+                    topic_id,
+                    leader_epoch: current.leader_epoch,
+                    start_epoch: first.leader_epoch,
+                    start,
+                    end,
+                });
             }
         }
         Ok(logs)

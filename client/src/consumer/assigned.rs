@@ -44,8 +44,10 @@ pub(super) struct Assigned {
     beyond_high_watermark: Option<i64>,
     /// The source of the first fetch.
     pub(super) source: Option<Source>,
-    /// Whether the log has an entry at the offset of the last seek; `None` until a batch has been fetched.
-    pub(super) is_start_occupied: Option<bool>,
+    /// Whether a batch has been fetched since the last seek.
+    has_started: bool,
+    /// See [`super::continuity::start_batches`].
+    pub(super) start_batch: Option<[i64; 3]>,
 }
 
 /// The records of one poll.
@@ -54,11 +56,13 @@ pub(super) struct PollBuffer {
     records_max: usize,
     bytes: usize,
     limits: ConsumerLimits,
+    are_limits_soft: bool,
+    pub(super) has_reached_soft_limits: bool,
 }
 
 impl PollBuffer {
-    pub(super) fn new(records_max: usize, limits: ConsumerLimits) -> Self {
-        Self { records: Vec::new(), records_max, bytes: 0, limits }
+    pub(super) fn new(records_max: usize, limits: ConsumerLimits, are_limits_soft: bool) -> Self {
+        Self { records: Vec::new(), records_max, bytes: 0, limits, are_limits_soft, has_reached_soft_limits: false }
     }
 
     fn has_room(&self) -> bool {
@@ -90,7 +94,8 @@ impl Assigned {
             failures: 0,
             beyond_high_watermark: None,
             source: None,
-            is_start_occupied: None,
+            has_started: false,
+            start_batch: None,
         }
     }
 
@@ -100,7 +105,7 @@ impl Assigned {
         self.place = place(start);
         self.fetched = None;
         self.not_before = None;
-        self.is_start_occupied = None;
+        (self.has_started, self.start_batch) = (false, None);
     }
 
     /// The offset of the next record handed out, once known.
@@ -148,7 +153,9 @@ impl Assigned {
                     return Reaction::Fail(ClientError::Records { topic, partition, offset, source });
                 }
                 self.failures = 0;
-                self.is_start_occupied = self.is_start_occupied.or_else(|| answer.fetched.starts_with(offset));
+                if !self.has_started && !answer.fetched.is_exhausted() {
+                    (self.has_started, self.start_batch) = (true, answer.fetched.first_batch_at(offset));
+                }
                 self.high_watermark = answer.high_watermark;
                 self.fetched = Some(answer.fetched).filter(|fetched| !fetched.is_exhausted());
                 Reaction::Taken
@@ -195,6 +202,11 @@ impl Assigned {
                 }
                 Ok(None) => {
                     self.fetched = None;
+                    return Ok(());
+                }
+                Err(_) if buffer.are_limits_soft => {
+                    fetched.close_batch();
+                    buffer.has_reached_soft_limits = true;
                     return Ok(());
                 }
                 // Told at the next call, when nothing stands in front of it any more.

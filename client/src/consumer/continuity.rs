@@ -16,10 +16,10 @@ pub fn has_changed_source(consumer: &Consumer) -> bool {
     consumer.has_changed_source
 }
 
-/// Whether a record, an aborted record or a marker was fetched at the offset at which the partition was started.
-#[must_use]
-pub fn is_start_occupied(consumer: &Consumer, topic: &str, partition: i32) -> bool {
-    consumer.find(topic, partition).is_some_and(|assigned| assigned.is_start_occupied == Some(true))
+/// For each partition, numbers that identify the batch at the offset of its last seek, even if that has a marker or
+/// aborted or unreadable records. `None` until it is fetched, and if compaction has removed any of its records.
+pub fn start_batches(consumer: &Consumer) -> impl Iterator<Item = Option<[i64; 3]>> {
+    consumer.assigned.iter().map(|assigned| assigned.start_batch)
 }
 
 /// Each partition's [`Consumer::position`], in the order of the assignment.

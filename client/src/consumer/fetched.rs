@@ -51,6 +51,8 @@ pub(crate) struct Fetched {
     records: Option<RecordStream>,
     /// The least base offset that the next batch may have. Base offsets are outside the checksum.
     next_offset: i64,
+    /// `batches` and `next_offset` before the latest batch was opened.
+    before_batch: (Bytes, i64),
     /// A failure that the next call returns.
     failure: Option<RecordsError>,
 }
@@ -61,7 +63,15 @@ impl Fetched {
         let mut aborted = aborted.unwrap_or_default();
         aborted.sort_unstable_by_key(|transaction| transaction.first_offset);
         let (aborted, aborting) = (aborted.into(), HashSet::new());
-        Self { batches, aborted, aborting, records: None, next_offset: 0, failure: None }
+        Self {
+            before_batch: (batches.clone(), 0),
+            batches,
+            aborted,
+            aborting,
+            records: None,
+            next_offset: 0,
+            failure: None,
+        }
     }
 
     /// Removes the first batch that reaches `high_watermark` and all after it. Returns its base offset.
@@ -79,10 +89,17 @@ impl Fetched {
         None
     }
 
-    /// Whether the first batch certainly has an entry at `offset`; `None` without a batch.
-    pub(crate) fn starts_with(&self, offset: i64) -> Option<bool> {
+    /// The first batch's base offset, latest timestamp and producer id, if it certainly has an entry at `offset`.
+    pub(crate) fn first_batch_at(&self, offset: i64) -> Option<[i64; 3]> {
         let header = BatchHeader::parse(&self.batches).ok()?;
-        Some(header.base_offset <= offset && header.record_count > header.last_offset_delta)
+        let has_entry = header.base_offset <= offset && header.record_count > header.last_offset_delta;
+        has_entry.then_some([header.base_offset, header.max_timestamp, header.producer_id])
+    }
+
+    /// Frees the decoder. [`Fetched::next`] then reads its batch again, and skips the records before the position.
+    pub(crate) fn close_batch(&mut self) {
+        (self.batches, self.next_offset) = self.before_batch.clone();
+        self.records = None;
     }
 
     /// Makes the next call of [`Fetched::next`] return `failure`.
@@ -137,6 +154,7 @@ impl Fetched {
 
     /// Takes the batch in front, and opens its records unless they are a marker or aborted.
     fn open_batch(&mut self, size: usize, limits: &ConsumerLimits) -> Result<BatchHeader, RecordsError> {
+        self.before_batch = (self.batches.clone(), self.next_offset);
         let batch = self.batches.slice(..size);
         let header = BatchHeader::verify(&batch)?;
         let next_offset = header.base_offset.checked_add(i64::from(header.last_offset_delta) + 1);

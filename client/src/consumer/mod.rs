@@ -16,6 +16,7 @@ mod config;
 pub(crate) mod continuity;
 mod fetched;
 mod fetching;
+pub(crate) mod rationing;
 mod request;
 mod starts;
 
@@ -44,6 +45,9 @@ pub struct Consumer {
     pool: Arc<Pool>,
     config: ConsumerConfig,
     limits: ConsumerLimits,
+    /// See [`rationing::set_soft_limits`].
+    are_limits_soft: bool,
+    has_reached_soft_limits: bool,
     changes: Changes,
     assigned: Vec<Assigned>,
     /// Partition whose records are handed out first, so that none starves.
@@ -79,6 +83,8 @@ impl Consumer {
             pool,
             config,
             limits: ConsumerLimits::default(),
+            are_limits_soft: false,
+            has_reached_soft_limits: false,
             changes,
             assigned: Vec::new(),
             turn: 0,
@@ -95,7 +101,7 @@ impl Consumer {
 
     /// Replaces the bounds of the memory that decoded records take.
     pub fn set_limits(&mut self, limits: ConsumerLimits) {
-        self.limits = limits;
+        (self.limits, self.are_limits_soft) = (limits, false);
     }
 
     /// Replaces what is read.
@@ -205,7 +211,7 @@ impl Consumer {
         loop {
             self.collect_ready();
             let records = self.hand_out()?;
-            if !records.is_empty() {
+            if !records.is_empty() || self.has_reached_soft_limits {
                 self.send_fetches();
                 return Ok(records);
             }
@@ -263,8 +269,9 @@ impl Consumer {
     }
 
     fn hand_out(&mut self) -> Result<Vec<ConsumedRecord>, ClientError> {
-        let mut buffer = PollBuffer::new(self.config.max_poll_records, self.limits);
+        let mut buffer = PollBuffer::new(self.config.max_poll_records, self.limits, self.are_limits_soft);
         let count = self.assigned.len();
+        self.has_reached_soft_limits = false;
         // An open decoder goes first, so that there is never a second one.
         let first = self.assigned.iter().position(Assigned::is_decompressing).unwrap_or(self.turn);
         for step in 0..count {
@@ -275,6 +282,10 @@ impl Consumer {
                     return Err(error);
                 }
                 self.failed.push_back(error);
+            }
+            if buffer.has_reached_soft_limits {
+                (self.has_reached_soft_limits, self.turn) = (true, index);
+                return Ok(buffer.records);
             }
         }
         self.turn = if count == 0 { 0 } else { (self.turn + 1) % count };

@@ -60,14 +60,14 @@ pub(super) async fn describe(
 /// Handles `POST /api/subscription/retry`. Without `seq`, it retries all failing events.
 pub(super) async fn retry(State(api): State<Api>, Command(change): Command<Change>) -> Result<Json<Value>, ApiError> {
     let selection = change.seq.map_or(Selection::Failing, |seq| Selection::Events(vec![seq]));
-    let retried = subscription::retry(&find(&api, &change.name)?.config, &selection).await;
+    let retried = subscription::retry(&find(&api, &change.name)?.config, &selection, 0).await;
     Ok(Json(json!({ "count": retried.map_err(|error| ApiError::upstream(&error))?.count })))
 }
 
 /// Handles `POST /api/subscription/discard`.
 pub(super) async fn discard(State(api): State<Api>, Command(change): Command<Change>) -> Result<Json<Value>, ApiError> {
     let seq = change.seq.ok_or_else(|| ApiError::bad("name the event to discard with seq"))?;
-    let discarded = subscription::discard(&find(&api, &change.name)?.config, &Selection::Events(vec![seq])).await;
+    let discarded = subscription::discard(&find(&api, &change.name)?.config, &Selection::Events(vec![seq]), 1).await;
     let discarded = discarded.map_err(|error| ApiError::upstream(&error))?;
     for event in &discarded.events {
         let (topic, partition, offset) = (&event.topic, event.partition, event.offset);

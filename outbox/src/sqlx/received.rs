@@ -45,7 +45,7 @@ pub async fn take(transaction: &mut Transaction<'_, Postgres>, max_events: u16) 
 /// Records a handler's failure, and delays the event and its key: for one second at first, doubling to five minutes.
 /// Returns `false` if the event has been handled or discarded meanwhile.
 ///
-/// Roll back the transaction that took the event first. On another connection, this would wait for that transaction.
+/// Roll back the transaction that took the event first.
 ///
 /// # Errors
 /// When the statement fails, or the connection's transaction still holds the event.

@@ -45,7 +45,7 @@ Examples:
 
 OFFSETS is the end offset minus the start offset, so it includes transaction markers. LAG is 0
 when a group has read every record, and otherwise a difference of offsets. Uptime, memory,
-captured tables, subscriptions, scheduled events and recent errors are shown if the broker's web
+captured tables, subscriptions, scheduled events and recent errors are shown if pillion's web
 console responds. Problems do not change the exit code; use `pillion doctor` or `pillion health`
 for that.")]
 pub(super) struct Arguments {
@@ -61,7 +61,7 @@ pub(super) struct Arguments {
     /// Print JSON; with --watch, one object per line
     #[arg(short = 'J', long)]
     json: bool,
-    /// Address of the broker's web console (ui.listen). If it has a login, the cluster's user and password are used
+    /// Address of pillion's web console (ui.listen). If it has a login, the cluster's user and password are used
     /// [default: 127.0.0.1:9180]
     #[arg(long, value_name = "HOST[:PORT]", value_parser = console_address)]
     console: Option<String>,

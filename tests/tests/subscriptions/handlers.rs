@@ -77,3 +77,19 @@ async fn a_delivery_notifies_idle_workers_and_updates_the_lag_group() -> Result<
     })
     .await
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_failure_of_a_retaken_event_is_recorded_without_waiting() -> Result<()> {
+    let scene = Scene::start().await?;
+    let mut running = scene.subscribe(&[])?;
+    scene.produce("a1 a2").await?;
+    scene.until_received("a1 a2").await?;
+    running.terminate().await?;
+    let other = scene.postgres.connect().await?;
+    assert_eq!(words(&other, &format!("BEGIN; {TAKE}")).await?, "a1");
+    assert_eq!(words(&scene.database, &format!("SET lock_timeout = '5s'; {FAIL_A1}")).await?, "t");
+    assert!(scene.command("retry billing --seq 1").fail().await?.contains("no such event is waiting"));
+    assert_eq!(words(&other, &format!("ROLLBACK; {TAKE}")).await?, "");
+    let _running = scene.subscribe(&[])?;
+    scene.until("SELECT payload, attempts, error FROM received_events_take()", "a1 1 no stock").await
+}

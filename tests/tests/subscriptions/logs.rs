@@ -20,17 +20,17 @@ async fn copy(scene: &mut Scene, from: &Path, to: &Path) -> Result<()> {
     scene.broker.restart().await
 }
 
-async fn back_up(scene: &mut Scene) -> Result<TempDir> {
+pub(crate) async fn back_up(scene: &mut Scene) -> Result<TempDir> {
     let (data, backup) = (scene.broker.data().to_owned(), tempfile::tempdir()?);
     copy(scene, &data, backup.path()).await.map(|()| backup)
 }
 
-async fn restore(scene: &mut Scene, backup: &TempDir) -> Result<()> {
+pub(crate) async fn restore(scene: &mut Scene, backup: &TempDir) -> Result<()> {
     let data = scene.broker.data().to_owned();
     copy(scene, backup.path(), &data).await
 }
 
-async fn abort(scene: &Scene, word: &str) -> Result<()> {
+pub(crate) async fn abort(scene: &Scene, word: &str) -> Result<()> {
     let producer = scene.client().await?.transactional_producer(TransactionalConfig::new("aborter")).await?;
     let transaction = producer.begin().await?;
     transaction.send(record(word)).await?.await?;
@@ -230,7 +230,15 @@ async fn a_topic_that_disappears_from_a_pattern_is_reported() -> Result<()> {
     scene.produce("a").await?;
     scene.until_received("a").await?;
     scene.broker.cli("topic delete orders").succeed().await?;
-    running.log_with("a subscribed topic was deleted").await?;
-    assert_eq!(scene.command("status billing --json").json().await?[0]["missingTopics"][0], "orders");
-    Ok(())
+    running.log_with("topic orders was deleted").await?;
+    let console = pillion_test_kit::logged_address(&running, "console on ").await?;
+    let status = scene.broker.cli("status --json --console").arg(console).json().await?;
+    assert_eq!(status["subscriptions"][0]["state"], "degraded");
+    assert_eq!(scene.command("status billing").output().await?.0, 1);
+    scene.send(vec![ProducerRecord { topic: "ordinary".into(), ..record("b") }], Compression::None).await?;
+    scene.until_received("a b").await?;
+    scene.follow_advice(&running, "topic orders was deleted").await?;
+    scene.command("status billing").succeed().await?;
+    scene.produce("c").await?;
+    scene.until_received("a b c").await
 }

@@ -4,6 +4,8 @@
 
 mod handlers;
 mod logs;
+mod memory;
 mod records;
+mod restores;
 mod scene;
 mod setup;

@@ -68,20 +68,20 @@ async fn an_oversized_record_stops_delivery_until_it_is_skipped_or_the_limit_is_
 #[tokio::test(flavor = "multi_thread")]
 async fn an_event_is_delivered_once_until_its_id_is_forgotten() -> Result<()> {
     let scene = Scene::start().await?;
-    scene.produce("a1#e1 a2#e1 b1#e1 c c").await?;
+    scene.produce("a1#e1 a1#e1 b1#e1 c c").await?;
     let mut running = scene.subscribe(&[])?;
     scene.until_received("a1 b1 c c").await?;
     scene.database.batch_execute("DELETE FROM received_events").await?;
     scene.command("reset billing --all-topics --to start --execute").succeed().await?;
-    scene.produce("a3#e1 a4#e2").await?;
+    scene.produce("a1#e1 a4#e2").await?;
     scene.until_received("a4").await?;
     scene.command("reset billing --topic orders --to 4 --forget-ids --execute").succeed().await?;
-    scene.until_received("a4 c a3 a4").await?;
+    scene.until_received("a4 c a1 a4").await?;
     running.terminate().await?;
 
     let _running = scene.subscribe(&["deduplicate.retention.ms=1000", "deduplicate.header=none"])?;
-    scene.produce("a5#e2 a6#e2").await?;
-    scene.until_received("a4 c a3 a4 a5 a6").await?;
+    scene.produce("a4#e2 a4#e2").await?;
+    scene.until_received("a4 c a1 a4 a4 a4").await?;
     scene.until("SELECT 1 FROM received_events_ids UNION SELECT 1 FROM received_events_checkpoints", "").await
 }
 
@@ -92,9 +92,10 @@ async fn the_stored_hashes_follow_format_1() -> Result<()> {
     scene.send(vec![ProducerRecord { timestamp_ms: Some(5), ..record("a1#e7") }], Compression::None).await?;
     let _running = scene.subscribe(&[])?;
     let query = r"CREATE OR REPLACE FUNCTION h(VARIADIC parts bytea[]) RETURNS text LANGUAGE sql AS
-            $$ SELECT left(encode(sha256(string_agg(int4send(length(p)) || p, '')), 'hex'), 32) FROM unnest(parts) p $$;
-        SELECT hash = h('orders', 'a', 'e7', '')::uuid, lane = ('x' || h('orders', 'a'))::bit(64)::bigint,
-            last_hash = h('orders', int8send(0) || int8send(0) || int8send(5), 'a', 'a1', 'e7')::uuid
+            $$ SELECT left(encode(sha256(string_agg(coalesce(int4send(length(p)) || p, int4send(-1)), '')), 'hex'), 32) FROM unnest(parts) p $$;
+        SELECT hash = h('orders', 'a', 'e7', NULL, 'a1')::uuid, lane = ('x' || h('orders', 'a'))::bit(64)::bigint,
+            last_hash = h(decode(h('orders', int8send(0) || int8send(0) || int8send(5), 'a', 'a1', 'e7'), 'hex'),
+                int4send(leader_epoch))::uuid
         FROM received_events, received_events_ids, received_events_offsets";
     scene.until(query, "t t t").await
 }
@@ -108,4 +109,15 @@ async fn a_reused_serial_number_or_wal_position_is_a_new_event() -> Result<()> {
     scene.send(records.into(), Compression::None).await?;
     let _running = scene.subscribe(&[])?;
     scene.until_received("a1 a2 b1 b3").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_id_with_another_payload_or_type_is_a_new_event() -> Result<()> {
+    let scene = Scene::start().await?;
+    let mut typed = record("a1#order-7");
+    typed.headers.push(header("type", b"Paid"));
+    scene.send(vec![typed.clone(), typed], Compression::None).await?;
+    scene.produce("a1#order-7 a2#order-7 a1#order-7 b").await?;
+    let _running = scene.subscribe(&[])?;
+    scene.until_received("a1 a1 a2 b").await
 }

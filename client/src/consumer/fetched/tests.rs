@@ -131,7 +131,7 @@ fn answer(batches: &[BytesMut], high_watermark: i64) -> Answer {
 }
 
 fn poll(assigned: &mut Assigned, limits: ConsumerLimits) -> Result<Vec<i64>, ClientError> {
-    let mut buffer = PollBuffer::new(1000, limits);
+    let mut buffer = PollBuffer::new(1000, limits, false);
     assigned.hand_out(&mut buffer)?;
     Ok(buffer.records.iter().map(|record| record.offset).collect())
 }

@@ -10,6 +10,9 @@ use serde_json::json;
 use super::CommonFlags;
 use crate::cli::text::{Table, counted, escaped, or_dash, write_json};
 
+/// The most events that a retry or a discard lists.
+const LISTED_MAX: u32 = 1000;
+
 /// List the events whose handler fails, those with the longest backlog first
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -107,14 +110,17 @@ impl Failing {
 impl Retry {
     pub(super) async fn execute(self) -> Result<()> {
         let Self { events } = self;
-        events.report("retried", retry(&events.common.one(&events.name)?, &events.selection(false)).await?)
+        events.report("retried", retry(&events.common.one(&events.name)?, &events.selection(false), LISTED_MAX).await?)
     }
 }
 
 impl Discard {
     pub(super) async fn execute(self) -> Result<()> {
         let Self { events, with_backlog } = self;
-        events.report("discarded", discard(&events.common.one(&events.name)?, &events.selection(with_backlog)).await?)
+        events.report(
+            "discarded",
+            discard(&events.common.one(&events.name)?, &events.selection(with_backlog), LISTED_MAX).await?,
+        )
     }
 }
 
@@ -130,7 +136,10 @@ impl EventFlags {
 
     fn report(&self, verb: &str, affected: Affected) -> Result<()> {
         let name = &self.name;
-        ensure!(affected.count > 0 || self.all, "no such event; `pillion subscription failing {name}` lists them");
+        ensure!(
+            affected.count > 0 || self.all,
+            "no such event is waiting; `pillion subscription failing {name}` lists them"
+        );
         let mut stdout = std::io::stdout().lock();
         if self.common.json {
             return Ok(write_json(&mut stdout, &json!(affected))?);

@@ -116,8 +116,7 @@ impl Inspection {
                         "no topic matches; check the pattern and the ACLs".to_owned(),
                     ));
                 }
-                let missing =
-                    |topic| ("topics", Verdict::Warning, format!("{topic} has not been created, or was deleted"));
+                let missing = |topic| ("topics", Verdict::Warning, format!("{topic} does not exist"));
                 findings.extend(missing_topics.iter().map(missing));
                 findings.extend(problems.iter().map(|problem| ("offsets", Verdict::Failed, problem.clone())));
                 if problems.is_empty() {
