@@ -7,20 +7,22 @@ mod plan;
 mod release;
 mod report;
 mod scheduler;
+mod unconfigured;
 
 use pillion_trace_context::causes;
 
 use crate::postgres::ControlError;
 use crate::setup::scheduled::ScheduleError;
 
-pub(crate) use report::examine;
 pub use report::inspect_schedule;
+pub(crate) use report::{Diagnosis, diagnose};
 pub(crate) use scheduler::run;
 
 /// The start of each transaction on the table. A queue's statistics are often stale, so the planner is left only the
-/// indexes. The cost that it gives to a disabled sort would turn on JIT compilation.
+/// indexes. The cost that it gives to a disabled sort would turn on JIT compilation. The lock timeout is below the
+/// default `deadlock_timeout`, so that the release gives way to a migration.
 const SETTINGS: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL row_security = off;
-    SET LOCAL lock_timeout = '1s'; SET LOCAL statement_timeout = '15s'; SET LOCAL jit = off;
+    SET LOCAL lock_timeout = '500ms'; SET LOCAL statement_timeout = '15s'; SET LOCAL jit = off;
     SET LOCAL enable_seqscan = off; SET LOCAL enable_bitmapscan = off; SET LOCAL enable_sort = off;";
 
 /// The text of an error, without PostgreSQL's DETAIL, which can contain a whole row.

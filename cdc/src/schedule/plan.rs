@@ -1,25 +1,30 @@
 //! Checks the two tables and decides which columns a release copies. The connector and doctor share it.
 
-use crate::catalog::{Catalog, OutboxTable};
+use crate::catalog::{Catalog, OutboxTable, Selector};
 use crate::config::{ConnectorConfig, SourceMode};
 use crate::postgres::quoting::{array, identifier, literal};
 use crate::postgres::{Client, TableName};
 use crate::preflight;
-use crate::setup::scheduled::{self, DUE_INDEX, FAILED_INDEX, OWN_COLUMNS, ScheduleError};
+use crate::setup::scheduled::{self, DUE_INDEX, FAILED_INDEX, OWN_COLUMNS, RENAMED_PREFIX, ScheduleError};
 
 /// The way from a table of scheduled events into an outbox that is published. It holds while the catalogs are unchanged.
 pub(super) struct Plan {
     pub(super) table: TableName,
     pub(super) outbox: OutboxTable,
-    /// The columns that are copied.
+    /// The outbox's columns that the release fills.
     pub(super) columns: Vec<String>,
     /// The expression for each of them.
     pub(super) values: Vec<String>,
-    /// Whether one of them selects the outbox's partition.
-    pub(super) selects_partition: bool,
     /// An SQL condition: whether the catalog rows that the plan rests on are unchanged.
     pub(super) is_current: String,
     pub(super) warnings: Vec<String>,
+}
+
+/// Finds the outbox, and follows its renames as a running connector does.
+pub(super) struct Destination {
+    selector: Selector,
+    /// The outbox's OID, and the name by which the settings and the table's comment know it.
+    known: Option<(u32, TableName)>,
 }
 
 impl Plan {
@@ -27,24 +32,31 @@ impl Plan {
         client: &Client,
         config: &ConnectorConfig,
         table: &TableName,
+        destination: &mut Destination,
     ) -> Result<Plan, ScheduleError> {
         // One snapshot, so that the checksum describes exactly what was checked.
         client
             .batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ; SET LOCAL lock_timeout = '1s'; SET LOCAL jit = off")
             .await?;
-        let plan = Plan::read(client, config, table).await;
+        let plan =
+            async { Plan::read(client, config, table, destination.find(client, config, table).await?).await }.await;
         client.batch_execute("ROLLBACK").await?;
         plan
     }
 
-    async fn read(client: &Client, config: &ConnectorConfig, table: &TableName) -> Result<Plan, ScheduleError> {
-        let outbox = published_outbox(client, config, table).await?;
-        let (columns, values, selects_partition, is_current, warnings) = Default::default();
-        let mut plan = Plan { table: table.clone(), outbox, columns, values, selects_partition, is_current, warnings };
+    async fn read(
+        client: &Client,
+        config: &ConnectorConfig,
+        table: &TableName,
+        outbox: OutboxTable,
+    ) -> Result<Plan, ScheduleError> {
+        let (columns, values, is_current, warnings) = Default::default();
+        let mut plan = Plan { table: table.clone(), outbox, columns, values, is_current, warnings };
         plan.check_access(client).await?;
         plan.match_columns(client, config).await?;
         plan.check_indexes(client).await?;
-        let query = plan.checksum_query(&config.publication);
+        let query = format!("select array({})::oid[]", scheduled::sequences(plan.outbox.name()));
+        let query = plan.checksum_query(&config.publication, client.query_one(&query, &[]).await?.try_get(0)?);
         let checksum: String = client.query_one(&query, &[]).await?.try_get(0)?;
         plan.is_current = format!("({query}) = {}", literal(&checksum));
         Ok(plan)
@@ -100,40 +112,28 @@ impl Plan {
         offered.retain(|column| !OWN_COLUMNS.contains(&column.as_str()));
         let essential =
             [&router.event_id, &router.route_by, &router.event_key, &router.event_type, &router.event_payload];
-        // A column of a partition key depends on its table internally, also when the key is an expression.
         let query = format!(
-            "select attname::text, format_type(atttypid, atttypmod), {}, atthasdef,
-                exists (select from pg_depend join pg_attribute k on k.attrelid = objid and k.attnum = objsubid
-                    where classid = 'pg_class'::regclass and objid = any($2::oid[]) and deptype = 'i' and k.attname = a.attname)
+            "select attname::text, format_type(atttypid, atttypmod), {}, atthasdef, {}
             from pg_attribute a where attrelid = $1::regclass and attnum > 0 and not attisdropped order by attnum",
-            scheduled::is_assigned(config)
+            scheduled::is_assigned(config),
+            scheduled::release_value(config)
         );
-        let partitioned = array(self.outbox.members.iter().filter(|one| one.is_partitioned).map(|one| one.oid));
         let mut unfilled = Vec::new();
-        for row in client.query(&query, &[&outbox.quoted(), &partitioned]).await? {
+        for row in client.query(&query, &[&outbox.quoted()]).await? {
             let (column, type_name): (String, &str) = (row.try_get(0)?, row.try_get(1)?);
+            let prefix = if OWN_COLUMNS.contains(&column.as_str()) { RENAMED_PREFIX } else { "" };
+            let source = format!("{prefix}{column}");
+            let copied = offered.extract_if(.., |other| *other == source).next().map(|source| identifier(&source));
             if row.try_get(2)? {
-                offered.retain(|other| *other != column);
-                continue;
-            }
-            if OWN_COLUMNS.contains(&column.as_str()) {
-                self.warnings
-                    .push(format!("column {column} of {outbox} gets its default, because {table} uses that name"));
                 continue;
             }
             let missing = format!(
-                "table {table} lacks column {column} of {outbox}. Rename its counterpart, or run `ALTER TABLE {} ADD COLUMN {} {type_name}`",
+                "table {table} lacks column {source} for {outbox}. Rename its counterpart, or run `ALTER TABLE {} ADD COLUMN {} {type_name}`",
                 table.quoted(),
-                identifier(&column)
+                identifier(&source)
             );
-            if offered.contains(&column) {
-                self.selects_partition |= row.try_get::<_, bool>(4)?;
-                let is_record_time = router.event_timestamp.as_ref() == Some(&column);
-                self.values.push(
-                    release_time(type_name)
-                        .filter(|_| is_record_time)
-                        .map_or_else(|| identifier(&column), str::to_owned),
-                );
+            if let Some(value) = row.try_get::<_, Option<String>>(4)?.or(copied) {
+                self.values.push(value);
                 self.columns.push(column);
             } else if essential.contains(&&column) {
                 return Err(not_ready(missing));
@@ -145,15 +145,11 @@ impl Plan {
             }
         }
         // A column that was renamed in only one table would lose its values.
-        if let Some(missing) = unfilled.pop().filter(|_| offered.len() > self.columns.len()) {
+        if let Some(missing) = unfilled.pop().filter(|_| !offered.is_empty()) {
             return Err(not_ready(missing));
         }
-        self.warnings.extend(
-            offered
-                .iter()
-                .filter(|column| !self.columns.contains(column))
-                .map(|column| format!("column {column} of table {table} is not copied, because {outbox} lacks it")),
-        );
+        let warning = |column| format!("column {column} of table {table} is not copied, because {outbox} lacks it");
+        self.warnings.extend(offered.iter().map(warning));
         Ok(())
     }
 
@@ -173,10 +169,10 @@ impl Plan {
 
     /// Every change gives a catalog row a new `xmin`. A publication's tables and schemas are found through `pg_depend`,
     /// because PostgreSQL 14 has no catalog of the latter.
-    fn checksum_query(&self, publication: &str) -> String {
+    fn checksum_query(&self, publication: &str, sequences: Vec<u32>) -> String {
         let [table, outbox] =
             [&self.table, self.outbox.name()].map(|name| format!("{}::regclass", literal(&name.quoted())));
-        let (related, publication) = (array(self.outbox.related()), literal(publication));
+        let (related, publication) = (array(self.outbox.related().into_iter().chain(sequences)), literal(publication));
         format!(
             "SELECT sum(hashtextextended(concat(id, ' ', version), 0))::text FROM (
     SELECT oid, xmin FROM pg_class WHERE oid = ANY ('{related}')
@@ -191,40 +187,44 @@ impl Plan {
     }
 }
 
-/// The outbox of `table`, if it passes the connector's own checks.
-async fn published_outbox(
-    client: &Client,
-    config: &ConnectorConfig,
-    table: &TableName,
-) -> Result<OutboxTable, ScheduleError> {
-    let mut catalog = Catalog::of(client, &config.tables, &config.publication).await?;
-    let (outbox, exists) = scheduled::destination(client, config, table, &catalog).await?;
-    if !exists {
-        return Err(not_ready(format!(
-            "table {table} does not exist. Run `pillion outbox init --scheduled={table} --apply` with the connector's other flags and settings, or correct schedule.table"
-        )));
+impl Destination {
+    pub(super) fn new(config: &ConnectorConfig) -> Destination {
+        Destination { selector: Selector::new(&config.tables), known: None }
     }
-    catalog.tables.retain(|one| *one.name() == outbox);
-    catalog.unmatched.clear();
-    let mut failures = match config.source_options.mode {
-        SourceMode::Replication => preflight::published(&catalog, &config.source()),
-        SourceMode::Polling => preflight::unreadable(client, &catalog).await?,
-    };
-    failures.extend(preflight::columns::check(&catalog, config));
-    match failures.first() {
-        Some(failure) => Err(not_ready(failure)),
-        None => catalog.tables.pop().ok_or_else(|| not_ready(preflight::CheckFailure::NoTable { table: outbox })),
-    }
-}
 
-/// The value of the column with the record's timestamp. With the time of scheduling, retention could delete a long timer
-/// as soon as it is published.
-fn release_time(type_name: &str) -> Option<&'static str> {
-    match type_name {
-        "bigint" => Some("(extract(epoch FROM now()) * 1000)::bigint"),
-        _ if !type_name.starts_with("timestamp") => None,
-        _ if type_name.ends_with("without time zone") => Some("now() AT TIME ZONE 'UTC'"),
-        _ => Some("now()"),
+    /// The outbox of `table`, if it passes the connector's own checks.
+    async fn find(
+        &mut self,
+        client: &Client,
+        config: &ConnectorConfig,
+        table: &TableName,
+    ) -> Result<OutboxTable, ScheduleError> {
+        let mut catalog = Catalog::load(client, &mut self.selector, &config.publication).await?;
+        let mut names = scheduled::outboxes(&catalog);
+        if let Some((oid, name)) = self.known.as_ref().filter(|(_, name)| !names.contains(name))
+            && let Some(renamed) = catalog.tables.iter().position(|one| one.root().oid == *oid)
+        {
+            names[renamed] = name.clone();
+        }
+        let (outbox, exists) = scheduled::destination_among(client, config, table, &names).await?;
+        if !exists {
+            return Err(not_ready(format!(
+                "table {table} does not exist. Run `pillion outbox init --scheduled={table} --apply` with the connector's other flags and settings, or correct schedule.table"
+            )));
+        }
+        catalog.tables =
+            catalog.tables.into_iter().zip(names).filter_map(|(one, name)| (name == outbox).then_some(one)).collect();
+        self.known = catalog.tables.first().map(|one| (one.root().oid, outbox.clone()));
+        catalog.unmatched.clear();
+        let mut failures = match config.source_options.mode {
+            SourceMode::Replication => preflight::published(&catalog, &config.source()),
+            SourceMode::Polling => preflight::unreadable(client, &catalog).await?,
+        };
+        failures.extend(preflight::columns::check(&catalog, config));
+        match failures.first() {
+            Some(failure) => Err(not_ready(failure)),
+            None => catalog.tables.pop().ok_or_else(|| not_ready(preflight::CheckFailure::NoTable { table: outbox })),
+        }
     }
 }
 

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use super::plan::Plan;
-use super::{SETTINGS, reason, release};
+use super::plan::{Destination, Plan};
+use super::release::{self, DEFERRED};
+use super::{SETTINGS, reason, unconfigured};
 use crate::config::ConnectorConfig;
 use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Client, Control, ControlError, TableName, ask};
@@ -12,37 +13,81 @@ use crate::status::ScheduleStatus;
 
 const WAITING_COUNTED_MAX: u32 = 1000;
 const FAILED_COUNTED_MAX: u32 = 10_000;
+/// Doctor reports an event that has been due for longer.
+const OVERDUE: Duration = Duration::from_secs(60);
 
-/// The state of `schedule.table`, if it is set, for a command beside the connector. `released` is zero.
+/// One of doctor's findings.
+pub(crate) enum Diagnosis {
+    Passed(String),
+    Warning(String),
+    /// The reason why events cannot be released.
+    Failed(String),
+}
+
+/// The state of `schedule.table`, or of a table that it should name, for a command beside the connector. `released` is zero.
 ///
 /// # Errors
 /// When the database cannot be reached.
 pub async fn inspect_schedule(config: &ConnectorConfig) -> Result<Option<ScheduleStatus>, ControlError> {
-    let Some(table) = &config.kafka.schedule.table else { return Ok(None) };
     let control = Control::connect(&config.postgres).await?;
-    Ok(Some(examine(control.client(), config, table).await.0))
+    Ok(match &config.kafka.schedule.table {
+        Some(table) => Some(examine(control.client(), config, table).await.0),
+        None => unconfigured::find(control.client(), config).await,
+    })
+}
+
+/// Doctor's findings. Only a release runs triggers and constraints, so it relies on the errors that releases have stored.
+pub(crate) async fn diagnose(client: &Client, config: &ConnectorConfig) -> Vec<Diagnosis> {
+    let Some(table) = &config.kafka.schedule.table else {
+        let Some(status) = unconfigured::find(client, config).await else { return Vec::new() };
+        return Vec::from_iter(status.error.map(if status.overdue > OVERDUE {
+            Diagnosis::Failed
+        } else {
+            Diagnosis::Warning
+        }));
+    };
+    let (status, warnings) = examine(client, config, table).await;
+    let mut found = Vec::from_iter(status.error.clone().map(Diagnosis::Failed));
+    found.extend(rejections(&status).map(if deferred(&status).is_some() {
+        Diagnosis::Failed
+    } else {
+        Diagnosis::Warning
+    }));
+    if status.overdue > OVERDUE {
+        found.push(Diagnosis::Warning(format!(
+            "an event in {table} has been due for {} s. Check with `pillion status` that the connector is running without an error, and that no open transaction has locked the row",
+            status.overdue.as_secs()
+        )));
+    }
+    if found.is_empty() {
+        found.push(Diagnosis::Passed(format!("scheduled events can be released from {table}")));
+    }
+    found.extend(warnings.into_iter().map(Diagnosis::Warning));
+    found
 }
 
 /// The table's state, and the warnings about it. Changes nothing.
-pub(crate) async fn examine(
-    client: &Client,
-    config: &ConnectorConfig,
-    table: &TableName,
-) -> (ScheduleStatus, Vec<String>) {
+async fn examine(client: &Client, config: &ConnectorConfig, table: &TableName) -> (ScheduleStatus, Vec<String>) {
     let (mut status, mut warnings) = (ScheduleStatus::new(table.clone()), Vec::new());
     let counted = count(client, config, &mut status).await;
     let checked = async {
-        let mut plan = Plan::load(client, config, table).await?;
+        let mut plan = Plan::load(client, config, table, &mut Destination::new(config)).await?;
         warnings.append(&mut plan.warnings);
         Ok::<_, ScheduleError>(release::explain(client, &plan).await.and(counted)?)
     };
     status.error = checked.await.err().map(|error| reason(&error));
-    warnings.extend(rejections(&status));
     (status, warnings)
+}
+
+fn deferred(status: &ScheduleStatus) -> Option<&(String, String)> {
+    status.failures.iter().find(|(_, error)| error.starts_with(DEFERRED))
 }
 
 /// The warning about failed events, if there are any.
 pub(super) fn rejections(status: &ScheduleStatus) -> Option<String> {
+    if let Some((id, error)) = deferred(status) {
+        return Some(format!("{} in {} failed, such as {id}, which {error}", status.failed, status.table));
+    }
     let (id, error) = status.failures.first()?;
     Some(format!(
         "the outbox rejected {} of the scheduled events, such as {id}: {error}. Delete them, or fix the cause and run `UPDATE {} SET error = NULL WHERE error IS NOT NULL`",

@@ -6,9 +6,9 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::plan::Plan;
-use super::release::{self, Released};
-use super::{reason, report};
+use super::plan::{Destination, Plan};
+use super::release::{self, Released, Rows};
+use super::{reason, report, unconfigured};
 use crate::config::ConnectorConfig;
 use crate::postgres::{Client, Control};
 use crate::setup::scheduled::ScheduleError;
@@ -24,22 +24,37 @@ const STATE_INTERVAL: Duration = Duration::from_millis(50);
 /// Longer than the statements' timeout, so it ends only a connection that has gone silent.
 const STEP_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// Runs until it is dropped, which is safe at any time. It does nothing without `schedule.table`.
+/// Runs until it is dropped, which is safe at any time. Without `schedule.table`, it only warns of a forgotten table.
 pub(crate) fn run(config: &ConnectorConfig) -> BoxFuture<'static, Infallible> {
-    let Some(table) = config.kafka.schedule.table.clone() else { return Box::pin(std::future::pending()) };
+    let Some(table) = config.kafka.schedule.table.clone() else { return Box::pin(unconfigured::watch(config.clone())) };
     let (config, status, now) = (config.clone(), ScheduleStatus::new(table), Instant::now());
     config.status.set_schedule(Some(status.clone()));
-    Box::pin(Scheduler { config, status, plan: None, limit: BATCH_MAX, release_at: now, count_at: now }.run())
+    let scheduler = Scheduler {
+        destination: Destination::new(&config),
+        config,
+        status,
+        plan: None,
+        limit: BATCH_MAX,
+        release_at: now,
+        count_at: now,
+        deferred_at: now,
+        deferred_after: 0,
+    };
+    Box::pin(scheduler.run())
 }
 
 struct Scheduler {
     config: ConnectorConfig,
     status: ScheduleStatus,
+    destination: Destination,
     plan: Option<Plan>,
     /// The size of the next batch. It starts again at 1 after a failure, which may have been a timeout of large rows.
     limit: u32,
     release_at: Instant,
     count_at: Instant,
+    /// The time of the next retry of deferred rows, and the `seq` after which it continues.
+    deferred_at: Instant,
+    deferred_after: i64,
 }
 
 impl Scheduler {
@@ -82,7 +97,10 @@ impl Scheduler {
             (self.status.error, self.release_at) = (Some(reason.to_owned()), started + STATE_INTERVAL);
             return Ok(());
         }
-        let released = self.release(client).await?;
+        if self.status.failed > 0 && started >= self.deferred_at {
+            self.retry_deferred(client).await?;
+        }
+        let released = self.release(client, Rows::Waiting).await?;
         self.config.status.add_released(released.events);
         (self.status.error, self.limit) = (None, BATCH_MAX.min(self.limit * 2));
         if !released.has_more {
@@ -92,17 +110,30 @@ impl Scheduler {
         Ok(())
     }
 
-    async fn release(&mut self, client: &Client) -> Result<Released, ScheduleError> {
+    /// Retries that release nothing take at most a tenth of the time.
+    async fn retry_deferred(&mut self, client: &Client) -> Result<(), ScheduleError> {
+        let started = Instant::now();
+        let released = self.release(client, Rows::DeferredAfter(self.deferred_after)).await;
+        if !released.as_ref().is_ok_and(|released| released.has_more && released.events > 0) {
+            self.deferred_at = Instant::now() + RETRY_DELAY.max(started.elapsed() * 10);
+        }
+        let Released { events, has_more, last_failed, .. } = released?;
+        self.config.status.add_released(events);
+        self.deferred_after = if has_more { last_failed.unwrap_or(self.deferred_after) } else { 0 };
+        Ok(())
+    }
+
+    async fn release(&mut self, client: &Client, rows: Rows) -> Result<Released, ScheduleError> {
         // A failure with an older plan is not reported: a new plan fixes it, explains it or repeats it.
         if let Some(plan) = self.plan.take()
-            && let Ok(released) = release::run(client, &self.config, &plan, self.limit).await
+            && let Ok(released) = release::run(client, &self.config, &plan, rows, self.limit).await
         {
             self.plan = Some(plan);
             return Ok(released);
         }
-        let plan = Plan::load(client, &self.config, &self.status.table).await?;
-        release::retry_unpartitioned(client, &plan).await?;
-        let released = release::run(client, &self.config, &plan, self.limit).await?;
+        let plan = Plan::load(client, &self.config, &self.status.table, &mut self.destination).await?;
+        release::requeue_deferred(client, &plan).await?;
+        let released = release::run(client, &self.config, &plan, rows, self.limit).await?;
         for warning in &plan.warnings {
             tracing::warn!(reason = warning, "the table of scheduled events needs attention");
         }

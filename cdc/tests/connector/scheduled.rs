@@ -1,5 +1,7 @@
 //! Scheduled events: each is cancelled or published once, never early, and never into an outbox that would lose it.
 
+mod obstacles;
+
 use anyhow::Result;
 use pillion_cdc::checks::{Check, Verdict};
 use pillion_cdc::internal::{ScheduleStatus, apply_schedule, schedule_status};
@@ -264,19 +266,11 @@ async fn a_problem_with_the_tables_fails_no_row_and_ends_with_its_fix() -> Resul
         ),
         ("comment on table scheduled_events is null", "is not marked", ""),
         ("comment on column scheduled_events.deliver_at is null", "unknown outbox", ""),
-        (
-            "delete from outbox; alter table outbox add tenant int not null",
-            "add it to public.scheduled_events",
-            "alter table scheduled_events add tenant int default 7",
-        ),
     ];
     for (number, (change, reason, repair)) in (1..).zip(cases) {
         scene.sql(&(due(number) + change)).await?;
         let message = until_blocked(&scene.running.status, reason).await;
-        match change.contains("tenant") {
-            true => assert_says(&scene.config, Check::Tables, Verdict::Warning, "lacks column tenant").await,
-            false => assert_says(&scene.config, Check::Tables, Verdict::Failed, reason).await,
-        }
+        assert_says(&scene.config, Check::Tables, Verdict::Failed, reason).await;
         scene.sql(if repair.is_empty() { fix(&message) } else { repair }).await?;
         scene.until_published(number).await;
     }
@@ -295,7 +289,8 @@ async fn events_wait_for_a_missing_partition() -> Result<()> {
     let by_time =
         Scene::start(&format!("create table outbox ({COLUMNS}) partition by range (created_at)"), &[]).await?;
     by_time.sql(&schedule(1, 2, "now()")).await?;
-    until_blocked(&by_time.running.status, "Create the partition").await;
+    until_status(&by_time.running.status, |now| now.failed == 2).await;
+    assert_says(&by_time.config, Check::Tables, Verdict::Failed, "Create the partition").await;
     let sql = format!(
         "create table outbox ({COLUMNS}) partition by list (lower(aggregateid));
         create table two partition of outbox for values in ('2')"

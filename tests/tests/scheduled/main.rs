@@ -88,8 +88,8 @@ async fn an_event_gets_the_time_of_its_release_and_waits_for_a_half_done_rename(
     psql(&server, "alter table outbox add at timestamp, add tenant text default 'main'").await?;
     let source = format!("{source} --set schedule.table=later --set table.field.event.timestamp=at");
     Pillion::new(&format!("outbox init --scheduled --apply {source}")).succeed().await?;
-    let changes = "insert into later (id, aggregatetype, aggregateid, type, at, tenant, deliver_at)
-        values (gen_random_uuid(), 'order', '1', 'TimedOut', now() - interval '30 days', 'acme', now());
+    let changes = "insert into later (id, aggregatetype, aggregateid, type, tenant, deliver_at)
+        values (gen_random_uuid(), 'order', '1', 'TimedOut', 'acme', now());
         alter table outbox rename tenant to customer";
     psql(&server, changes).await?;
     let running = Pillion::server(&format!("run {source}")).start().await?;
@@ -98,4 +98,12 @@ async fn an_event_gets_the_time_of_its_release_and_waits_for_a_half_done_rename(
     running.cli("consume outbox.event.order --wait --count 1").succeed().await?;
     assert_eq!(psql(&server, "select customer, at > now() - interval '1 day' from outbox").await?.trim(), "acme|t");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_connector_logs_a_table_that_its_settings_omit() -> Result<()> {
+    let server = Server::start().await?;
+    Pillion::new(&format!("outbox init --scheduled --apply --postgres {}", server.url())).succeed().await?;
+    let running = Pillion::server(&format!("run --postgres {}", server.url())).start().await?;
+    running.log_with("Set schedule.table=public.scheduled_events").await.map(drop)
 }

@@ -3,6 +3,7 @@
 mod advice;
 mod broker;
 mod captured;
+mod copies;
 mod polled;
 mod start;
 
@@ -18,13 +19,11 @@ use crate::config::{ConnectorConfig, Delivery, SourceMode};
 use crate::postgres::server::connect;
 use crate::postgres::{Client, Control, ControlError};
 use crate::preflight::{self, Check, CheckFailure, columns, failover, server};
-use crate::schedule;
+use crate::schedule::{self, Diagnosis};
 use crate::source::polling::{Options, identity, polling_columns};
 
 /// How long the cluster's checks wait for the database's, so that findings are normally reported in the same order.
 const DATABASE_HEAD_START: Duration = Duration::from_secs(1);
-/// A scheduled event that has been due for longer gets a warning.
-const OVERDUE_WARNING: Duration = Duration::from_secs(60);
 
 /// How a check ended, best first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -251,22 +250,14 @@ impl Found {
     }
 
     async fn scheduled(&mut self, client: &Client, config: &ConnectorConfig) {
-        let Some(table) = &config.kafka.schedule.table else { return };
-        let (status, warnings) = schedule::examine(client, config, table).await;
-        match status.error {
-            Some(error) if self.0.iter().any(|found| found.message == error) => {}
-            Some(error) => {
-                self.of(Check::Tables, Verdict::Failed, format!("scheduled events cannot be released: {error}"))
-            }
-            None => self.of(Check::Tables, Verdict::Passed, format!("scheduled events can be released from {table}")),
-        }
-        self.warn(Check::Tables, warnings);
-        if status.overdue > OVERDUE_WARNING {
-            let message = format!(
-                "an event in {table} has been due for {} s. Check that the connector is running, and that no open transaction has locked the row",
-                status.overdue.as_secs()
-            );
-            self.of(Check::Tables, Verdict::Warning, message);
+        for diagnosis in schedule::diagnose(client, config).await {
+            let (verdict, message) = match diagnosis {
+                Diagnosis::Failed(error) if self.0.iter().any(|found| found.message == error) => continue,
+                Diagnosis::Failed(error) => (Verdict::Failed, format!("scheduled events cannot be released: {error}")),
+                Diagnosis::Warning(message) => (Verdict::Warning, message),
+                Diagnosis::Passed(message) => (Verdict::Passed, message),
+            };
+            self.of(Check::Tables, verdict, message);
         }
     }
 
@@ -296,6 +287,7 @@ impl Found {
         if let Some(holder) = preflight::holder(client, &source.slot).await? {
             self.0.push(Finding::passed(Check::Slot, format!("{} is in use by {holder}", source.slot)));
         }
+        self.slot_copies(control, &source.slot).await?;
         let mut warnings = failover::warnings(client, &source.slot, config.capture.is_enabled()).await?;
         advice::settings(client, &mut warnings).await?;
         self.warn(Check::Settings, warnings);
