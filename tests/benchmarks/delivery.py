@@ -188,6 +188,7 @@ def memory(servers, _rounds, scale):
         return all(has_rows(broker, database, table, small + large + 10) for table in tables)
 
     wait_for("all five subscriptions", is_delivered, pause=0.01)
+    producer.flush(60)
     yield "Five subscriptions in 64 MiB: peak private memory, MB", "pillion", max(map(int, private)) * 1024 / 1e6
     yield "Five subscriptions in 64 MiB: peak resident set, MB", "pillion", peak_megabytes(broker)
 
