@@ -8,7 +8,6 @@ import os
 import re
 import shutil
 import signal
-import statistics
 import sys
 import time
 from contextlib import ExitStack, contextmanager
@@ -163,7 +162,7 @@ def timers(servers, rounds, scale):
 
 
 def memory(servers, _rounds, scale):
-    """A connector and five subscriptions in a 64 MiB cgroup: 50,000 small events, 100 of 500 kB and 10 of 2 MB; one round"""
+    """A connector and five subscriptions in a 64 MiB cgroup: 50,000 small events, 100 of 500 kB, 10 of 2 MB; once"""
     sender, receiver = servers.postgres("sender"), servers.postgres("receiver")
     tables = [f"events{index}" for index in range(5)]
     flags = [flag for name in tables for flag in servers.subscription(name, receiver, f"table={name}", UNLIMITED)]
