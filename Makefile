@@ -8,7 +8,7 @@ with = tests/peers/with.sh $(1) --
 with-if-asked = $(if $(filter-out 0 no false,$(PEERS)),$(call with,$(1)))
 
 .DEFAULT_GOAL := help
-.PHONY: help demo build test test-quick api test-needs test-portable lint lint-text soak format bench bench-compare bench-cdc bench-capture bench-tracing backlog build-bench kubernetes kubernetes-updates simulate simulate-replicas replica-faults fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances schema-registry mirror bench-features bench-replicas bench-delivery test-balances
+.PHONY: help demo build test test-quick api test-needs test-portable lint lint-text soak format bench bench-compare bench-cdc bench-capture bench-tracing backlog build-bench kubernetes kubernetes-updates simulate simulate-replicas replica-faults fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances schema-registry mirror bench-features bench-replicas bench-delivery test-balances bench-backups test-s3
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:[^#]*## /\t/' | expand -t 22
@@ -98,6 +98,11 @@ bench-delivery: ## Benchmark subscriptions and scheduled events beside Debezium 
 	@$(call with,kafka debezium) tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/release/pillion) \
 		$(if $(filter-out 0 no false,$(QUICK)),--rounds 1 --scale 0.1) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(ONLY),--only $(ONLY))
 
+bench-backups: ## Benchmark backup and restore beside cp, in 64 MiB; needs root and 15 GB in TMPDIR; ROUNDS=3, QUICK=1, PILLION=program
+	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
+	@$(call with,kafka) python3 -B tests/benchmarks/backups.py $(or $(PILLION),$(BUILD)/release/pillion) \
+		$(if $(filter-out 0 no false,$(QUICK)),--rounds 1 --megabytes 1000) $(if $(ROUNDS),--rounds $(ROUNDS))
+
 backlog: build-bench ## Write a large log under a memory limit, read it back and verify it; SIZE=18G
 	@$(BENCH) backlog --directory $(BUILD)/bench $(if $(SIZE),--size $(SIZE)) $(BACKLOG_FLAGS)
 
@@ -168,6 +173,11 @@ test-balances: test-needs ## Check subscriptions and scheduled events under seed
 	SEEDS="$(or $(SEEDS),0..10)" ROUNDS="$(or $(ROUNDS),3)" PILLION="$(abspath $(PILLION))" ONLY= \
 		$(if $(filter-out 0 no false,$(ON_KAFKA)),$(call with,kafka)) $(CARGO) test --package pillion-tests --test balances -- \
 		--nocapture $(if $(filter-out 0 no false,$(ON_KAFKA)),--ignored) $(ONLY)
+
+test-s3: test-needs ## Test backups against `rclone serve s3`, which micromamba installs; RCLONE=program uses another
+	@test -n "$(RCLONE)" -o -x $(BUILD)/rclone/bin/rclone || micromamba create --quiet --yes --prefix $(abspath $(BUILD))/rclone --channel conda-forge rclone
+	$(CARGO) build --workspace --bin pillion --test backups
+	RCLONE="$(or $(RCLONE),$(abspath $(BUILD))/rclone/bin/rclone)" $(CARGO) test --workspace --test backups -- --include-ignored s3::
 
 cdc-on-kafka: ## Run the connector's crash tests with Apache Kafka as the broker, except a full disk; ONLY=name
 	$(CARGO) build --package pillion --package pillion-tests --bins

@@ -23,12 +23,14 @@ export function overview() {
   const connectors = connectorTable();
   const subscriptions = subscriptionTable();
   const subscribed = h("div", { class: "spaced", hidden: true }, h("h2", {}, "Subscriptions"), subscriptions.element);
+  const backups = new Tiles(["Last backup", "Backup size", "WAL kept for restore"]);
+  const backedUp = h("div", { class: "spaced", hidden: true }, h("h2", {}, "Backups"), backups.element);
   const walHeading = h("div", {}, wal.element);
   const element = h("div", {}, heading("Overview"), notices, tiles.element,
     h("div", { class: "charts pairs" }, records.element, traffic.element, behind.element, walHeading),
     h("div", { class: "columns wide-end" },
       h("section", {}, h("h2", {}, "Consumer groups by lag"), groups.element),
-      h("section", {}, h("h2", {}, "Connectors"), connectors.element)), subscribed);
+      h("section", {}, h("h2", {}, "Connectors"), connectors.element)), subscribed, backedUp);
   let [before, samples, sampled] = [null, [], 0];
   const own = [];
 
@@ -56,13 +58,25 @@ export function overview() {
     connectors.update(seen.connectors);
     subscribed.hidden = seen.subscriptions.length === 0;
     subscriptions.update(seen.subscriptions);
+    backedUp.hidden = !seen.backups || seen.backups.awaitsResume;
+    if (seen.backups) showBackups(backups, seen.backups, seen.nowMs);
   }
   return { title: "Overview", element, update, every: 2_000 };
 }
 
-function problems({ connectors, subscriptions }) {
+function showBackups(tiles, backups, nowMs) {
+  const age = nowMs - backups.newestMs;
+  tiles.set("Last backup", backups.newestMs ? `${duration(age / 1000)} ago` : "none", backups.destination ?? "", age > 3 * backups.intervalMs ? "warn" : "");
+  tiles.set("Backup size", bytes(backups.bytes), `${bytes(backups.uploadedBytes)} uploaded since startup`);
+  const wal = Object.entries(backups.wal);
+  const gaps = wal.filter(([, one]) => !one.coversNewest).map(([name]) => name).join(", ");
+  tiles.set("WAL kept for restore", wal.length ? bytes(Math.max(...wal.map(([, one]) => one.bytes))) : "none", gaps && `incomplete for ${gaps}`, gaps && "warn");
+}
+
+function problems({ connectors, subscriptions, backups }) {
   const of = (kind, name, texts = []) => texts.map((text) => h("p", { class: "notice bad" }, link(`${kind} ${name}`, kind.toLowerCase(), name), `: ${text}`));
-  return [...connectors.flatMap((one) => of("Connector", one.name, one.schedule?.problems)), ...subscriptions.flatMap((one) => of("Subscription", one.name, one.problems))];
+  return [...connectors.flatMap((one) => of("Connector", one.name, one.schedule?.problems)), ...subscriptions.flatMap((one) => of("Subscription", one.name, one.problems)),
+    ...(backups?.problems ?? []).map((text) => h("p", { class: "notice bad" }, `Backups: ${text}`))];
 }
 
 function following({ isFollower }) {

@@ -98,6 +98,10 @@ fn readiness_allowing(watched: &Watched, part: Option<Part>, allow: Option<Allow
     if part.is_none() && !watched.has_broker() && watched.connectors().is_empty() {
         reasons.extend(watched.subscriptions().iter().filter_map(|one| of_subscription(one, allow)));
     }
+    if matches!(part, None | Some(Part::Connectors)) && watched.backups().is_some_and(|it| it.stops_connectors) {
+        let reason = "connectors and subscriptions wait for --resume-after-restore".to_owned();
+        reasons.push(Reason { part: "process".to_owned(), reason });
+    }
     if is_starting && reasons.is_empty() {
         reasons.push(Reason { part: "process".to_owned(), reason: "it is starting".to_owned() });
     }
@@ -173,7 +177,10 @@ fn of_connector(
 fn of_subscription(subscription: &WatchedSubscription, allow: Option<Allow>) -> Option<Reason> {
     let snapshot = subscription.status.snapshot();
     let is_ready = match snapshot.state {
-        SubscriptionState::Delivering | SubscriptionState::Full | SubscriptionState::Standby => true,
+        SubscriptionState::Delivering
+        | SubscriptionState::Degraded
+        | SubscriptionState::Full
+        | SubscriptionState::Standby => true,
         SubscriptionState::Paused => allow == Some(Allow::Paused),
         SubscriptionState::Starting | SubscriptionState::Waiting => false,
     };

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub use crate::config::console_settings;
-pub use crate::watched::subscription_started;
+pub use crate::watched::{subscription_started, update_backups};
 
 /// A table that a connector captures.
 #[derive(Debug, Clone, Deserialize, Serialize)]
@@ -108,4 +108,41 @@ pub struct Schedule {
     pub is_blocked: bool,
     /// Messages for an operator.
     pub problems: Vec<String>,
+}
+
+/// The broker's backups.
+#[derive(Debug, Clone, Default, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Backups {
+    /// `backup.url` without its parameters.
+    pub destination: Option<String>,
+    /// `backup.interval.ms`.
+    pub interval_ms: u64,
+    /// The time of the newest backup at the destination, in milliseconds since 1970.
+    pub newest_ms: Option<i64>,
+    /// The size of its logs.
+    pub bytes: Option<u64>,
+    /// The bytes that this process's backups have uploaded.
+    pub uploaded_bytes: u64,
+    /// This process's failed attempts.
+    pub failures: u64,
+    /// By connector.
+    pub wal: BTreeMap<String, BackupWal>,
+    /// Whether the directory was restored, and waits for `--resume-after-restore`.
+    pub awaits_resume: bool,
+    /// Whether that keeps a connector or a subscription from starting.
+    #[serde(skip)]
+    pub stops_connectors: bool,
+    /// Messages for an operator.
+    pub problems: Vec<String>,
+}
+
+/// The WAL that the copies of a connector's slot retain.
+#[derive(Debug, Clone, Copy, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct BackupWal {
+    /// Its size.
+    pub bytes: u64,
+    /// Whether it reaches back to the newest backup.
+    pub covers_newest: bool,
 }

@@ -13,6 +13,7 @@ use pillion_cdc::{ConnectorConfig, Status, TableStatus};
 use pillion_client::{SaslMechanism, SecurityConfig};
 use pillion_tls::ReloadingServerConfig;
 
+use crate::internal::Backups;
 use crate::traces::TraceStore;
 use crate::viewer::{Role, Viewer};
 
@@ -58,6 +59,7 @@ struct Parts {
     internal_access: Option<InternalAccess>,
     connectors: Vec<WatchedConnector>,
     subscriptions: Vec<WatchedSubscription>,
+    backups: Option<Backups>,
     cluster: Option<Cluster>,
     sagas_url: Option<String>,
     traces: Option<TraceStore>,
@@ -70,7 +72,18 @@ pub fn subscription_started(watched: &Watched, config: Arc<SubscriptionConfig>, 
     watched.parts.write().subscriptions.push(WatchedSubscription { config, status });
 }
 
+/// Changes the state of the backups that the console shows.
+pub fn update_backups(watched: &Watched, change: impl FnOnce(&mut Backups)) {
+    change(watched.parts.write().backups.get_or_insert_default());
+}
+
 impl Watched {
+    /// `None` if backups are off, and on a replica set's follower.
+    pub(crate) fn backups(&self) -> Option<Backups> {
+        let backups = self.parts.read().backups.clone();
+        backups.filter(|_| !self.is_follower())
+    }
+
     pub(crate) fn new(is_starting: bool) -> Self {
         Self { parts: Arc::new(RwLock::new(Parts { is_starting, ..Parts::default() })), viewer: Viewer::default() }
     }

@@ -184,11 +184,11 @@ groups:
           summary: "Connector {{ $labels.connector }} repeatedly loses its connection to PostgreSQL"
           description: "Check both logs for a network timeout, a restarting server, or another connector that uses the same slot."
       - alert: PillionSubscriptionNotDelivering
-        expr: sum without (state) (pillion_subscription_state{state=~"starting|waiting|paused"}) == 1
+        expr: sum without (state) (pillion_subscription_state{state=~"starting|waiting|paused|degraded"}) == 1
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "Subscription {{ $labels.subscription }} on {{ $labels.instance }} is paused or waiting"
+          summary: "Subscription {{ $labels.subscription }} on {{ $labels.instance }} is paused, waiting or degraded"
           description: "Its events stay in their topics until retention deletes them. The web console and the log give the reason."
       - alert: PillionSubscriptionFull
         expr: avg_over_time(pillion_subscription_state{state="full"}[5m]) > 0.5
@@ -260,6 +260,27 @@ groups:
         annotations:
           summary: "Quotas keep delaying clients of {{ $labels.instance }}"
           description: "`pillion quota list` shows the quotas. Raise the one that is too low, or slow the client down."
+      - alert: PillionBackupOverdue
+        expr: time() - pillion_backup_last_success_timestamp_seconds > 2 * pillion_backup_interval_seconds + 60
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "pillion on {{ $labels.instance }} has no recent backup"
+          description: "The log and the web console give the cause."
+      - alert: PillionBackupWalIncomplete
+        expr: pillion_backup_wal_complete == 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "A restore would lack events of connector {{ $labels.connector }}"
+          description: "The WAL since the newest backup is not retained. Check max_replication_slots and backup.slot.max.bytes."
+      - alert: PillionRestoreNotResumed
+        expr: pillion_restore_awaits_resume == 1
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "pillion on {{ $labels.instance }} was restored, and runs only its broker"
+          description: "Unless this is a rehearsal, start it once with --resume-after-restore."
       - alert: PillionFileDescriptors
         expr: process_open_fds{job="pillion"} / process_max_fds{job="pillion"} > 0.8
         for: 10m

@@ -5,6 +5,7 @@
 
 mod acl;
 mod audit_progress;
+mod backup;
 mod bench;
 mod broker;
 mod cdc;
@@ -31,6 +32,7 @@ mod profile;
 mod quota;
 mod replica_set;
 mod report;
+mod restore;
 mod run;
 mod security;
 mod security_init;
@@ -92,6 +94,9 @@ enum Command {
     Subscription(subscription::Arguments),
     #[command(aliases = ["dead-letters", "dlq"])]
     DeadLetter(dead_letter::Arguments),
+    #[command(alias = "backups")]
+    Backup(backup::Arguments),
+    Restore(restore::Arguments),
     Doctor(doctor::Arguments),
     Health(health::Arguments),
     Cluster(replica_set::Arguments),
@@ -165,6 +170,8 @@ impl CommandLine {
             Command::Outbox(arguments) => arguments.execute(),
             Command::Subscription(arguments) => arguments.execute(),
             Command::DeadLetter(arguments) => arguments.execute(),
+            Command::Backup(arguments) => arguments.execute(),
+            Command::Restore(arguments) => arguments.execute(),
             Command::Doctor(arguments) => arguments.execute(),
             Command::Health(arguments) => arguments.execute(),
             Command::Cluster(arguments) => arguments.execute(),

@@ -34,14 +34,15 @@ pub(crate) use effective::effective;
 pub(crate) use file::{read_text, read_toml};
 pub(crate) use fixed::FixedSettings;
 pub(crate) use keys::{
-    AUTO_INIT, BOOTSTRAP_SERVERS, CAPTURE, CLUSTER_POSTGRES, Key, LISTENERS, LOG_DIRS, POSTGRES_URL, PUBLICATION_NAME,
-    Part, SCHEDULE_OUTBOX_TABLE, SCHEDULE_TABLE, SLOT_NAME, TABLE_INCLUDE_LIST, all as keys, environment_name,
+    AUTO_INIT, BACKUP_URL, BOOTSTRAP_SERVERS, CAPTURE, CLUSTER_POSTGRES, Key, LISTENERS, LOG_DIRS, POSTGRES_URL,
+    PUBLICATION_NAME, Part, SCHEDULE_OUTBOX_TABLE, SCHEDULE_TABLE, SLOT_NAME, TABLE_INCLUDE_LIST, all as keys,
+    environment_name,
 };
 pub(crate) use layers::{Layers, Origin};
 pub(crate) use properties::read_properties;
 pub(crate) use security::has_authorizer;
 pub(crate) use subscriptions::{Subscription, for_command as subscriptions};
-pub(crate) use typed::{Configuration, Parts, replica_set_access};
+pub(crate) use typed::{Configuration, Parts, backup_access, replica_set_access};
 pub(crate) use values::{CREDENTIALS_IN_ADDRESS, normalized};
 
 #[cfg(test)]

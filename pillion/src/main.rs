@@ -10,6 +10,7 @@
 
 mod allocator;
 mod arbiter;
+mod backups;
 mod child_process;
 mod cli;
 mod config;

@@ -25,6 +25,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 
 use crate::arbiter::PostgresArbiter;
+use crate::backups::{self, Backups};
 use crate::config::redaction::escaped;
 use crate::config::{self, Configuration, NamedConnector};
 use crate::reloading::{Reloading, Reread};
@@ -41,6 +42,7 @@ pub(crate) struct Sidecar {
     broker: Option<RunningBroker>,
     connectors: Connectors,
     subscriptions: Subscriptions,
+    backups: Backups,
     console: Option<Console>,
     data_directory: Option<DataDirectory>,
     topic_creation: Option<AbortOnDropHandle<()>>,
@@ -105,7 +107,8 @@ impl Sidecar {
             tracing::warn!("{warning}");
         }
         let has_login = has_login(&configuration)?;
-        let mut options = configuration.console_options;
+        let backups = backups::Prepared::new(&mut configuration)?;
+        let mut options = std::mem::take(&mut configuration.console_options);
         options.check_certificate()?;
         options.login = Some(has_login);
         options.awaits_start = true;
@@ -116,10 +119,10 @@ impl Sidecar {
         let console = Console::start_with(&configuration.console, &options).await?;
         let watched = console.as_ref().map(Console::watched).cloned().unwrap_or_default();
         let data_directory = configuration.broker.as_ref().map(DataDirectory::of);
-        let broker = match configuration.broker {
+        let broker = match configuration.broker.take() {
             Some(config) => {
                 watched.broker_is_coming();
-                Some(match configuration.arbiter.map(|url| PostgresArbiter::of_member(url, &config)) {
+                Some(match configuration.arbiter.take().map(|url| PostgresArbiter::of_member(url, &config)) {
                     Some(arbiter) => Broker::start_member(config, Arc::new(arbiter)).await?,
                     None => Broker::start(config).await?,
                 })
@@ -129,6 +132,10 @@ impl Sidecar {
         for (name, address) in broker.iter().flat_map(|broker| broker.addresses()) {
             tracing::info!(listener = name, %address, "broker is listening");
         }
+        let backups = match backups.zip(broker.as_ref()) {
+            Some((prepared, broker)) => prepared.start(broker, &mut configuration, &watched).await?,
+            None => Backups::default(),
+        };
         let replica_set = broker.as_ref().and_then(RunningBroker::replica_set);
         let named = configuration.named_connectors.iter().map(|named| &named.config);
         let sources = configuration.connector.iter().chain(named).map(|it| (it.postgres.clone(), it.status.clone()));
@@ -138,7 +145,7 @@ impl Sidecar {
         let topic_creation =
             broker.as_ref().and_then(|broker| initial_topics::create_as_leader(broker, configuration.initial_topics));
         let subscriptions = Subscriptions::default();
-        let mut sidecar = Self { broker, connectors, subscriptions, console, data_directory, topic_creation };
+        let mut sidecar = Self { broker, connectors, subscriptions, backups, console, data_directory, topic_creation };
         let own = sidecar.broker.as_ref();
         if let Some(broker) = own {
             broker.internal_access().into_iter().for_each(|access| watched.log_in_through(access));
@@ -163,6 +170,11 @@ impl Sidecar {
     /// Address of the broker's first listener, connectable from this machine.
     pub(crate) fn broker_address(&self) -> Option<SocketAddr> {
         self.broker.as_ref().map(own_broker::address)
+    }
+
+    /// The broker and the console's view of the process, for a part that the caller runs itself.
+    pub(crate) fn parts(&self) -> (Option<&RunningBroker>, &Watched) {
+        (self.broker.as_ref(), &self.connectors.watched)
     }
 
     /// The console's URL, if there is one.
@@ -245,7 +257,7 @@ impl Sidecar {
         let mut connectors: Vec<String> = self.connectors.labels.values().map(connector).collect();
         connectors.sort();
         let rows = [("Kafka", kafka), ("Data directory", data_directory), ("Web console", console)].into_iter();
-        let rows = rows.chain([("Replica set", replica_set)]);
+        let rows = rows.chain([("Replica set", replica_set), ("Backups", self.backups.destination.clone())]);
         let rows = rows.chain(connectors.into_iter().map(|connector| ("Connector", Some(connector))));
         let rows = rows.chain(self.subscriptions.routes.iter().map(|route| ("Subscription", Some(route.clone()))));
         let lines: String =
@@ -261,6 +273,7 @@ impl Sidecar {
         let mut outcome = Ok(());
         drop(self.topic_creation.take());
         self.connectors.watched.stopping();
+        self.backups.stop().await;
         self.connectors.stop.cancel();
         self.subscriptions.stop().await;
         while let Some((label, ended)) = self.connectors.next().await {

@@ -3,7 +3,9 @@
 import os
 import re
 import shlex
+import statistics
 import struct
+import sys
 from contextlib import contextmanager, nullcontext
 from pathlib import Path
 
@@ -98,3 +100,17 @@ def small_broker(program, folder, settings, **listener):
         any_broker(limited, folder, settings, **listener) as broker,
     ):
         yield broker
+
+
+def print_comparison(measurements):
+    """Prints the medians of (measurement, side, value), where the side is pillion or its baseline."""
+    figures = {}
+    for what, side, value in measurements:
+        print(f"{what}: {side}: {number(value)}", file=sys.stderr)
+        figures.setdefault(what, {}).setdefault(side, []).append(value)
+    print("| Measurement | Pillion | Compared with | Baseline | Ratio |\n|-|-|-|-|-|")
+    for what, sides in figures.items():
+        medians = {side: statistics.median(values) for side, values in sides.items()}
+        ours = medians.pop("pillion")
+        baseline = "".join(f"{side} | {number(theirs)} | {ours / theirs:.2f}" for side, theirs in medians.items())
+        print(f"| {what} | {number(ours)} | {baseline or '| |'} |")

@@ -53,7 +53,7 @@ static SETTINGS: Table<SubscriptionConfig> = Table::new(|| vec![
     Row::new("auto.offset.reset", choice(&[("earliest", false), ("latest", true)]), "earliest", field!(starts_at_end),
         "the start in a topic that exists when it is first subscribed; later topics and partitions are read from their start"),
     Row::new("deduplicate.header", text("a header name, or none").matching(|it| !it.is_empty()).or_none("none"), "id", field!(id_header),
-        "the header with the event's id; a record that repeats the topic, key and id of an earlier one is skipped"),
+        "the header with the event's id; a record that repeats the topic, key, id, type and payload of an earlier one is skipped"),
     Row::new("deduplicate.retention.ms", number::<u64>(1000..=3_153_600_000_000).duration(1), "604800000", field!(retention),
         "the time for which delivered events are remembered"),
     Row::new("max.pending", number(1..=1_000_000_000), "10000", field!(pending_max),

@@ -54,6 +54,7 @@ pub(super) async fn overview(
         "process": process.as_ref().map(process_json),
         "broker": broker,
         "connectors": connectors.iter().map(|one| connectors::summary(one, &watched)).collect::<Vec<_>>(),
+        "backups": watched.backups().filter(|_| is_monitor),
         "subscriptions": subscriptions::summaries(&watched),
     })))
 }

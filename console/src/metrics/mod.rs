@@ -3,6 +3,7 @@
 //! Names begin with `pillion_`, but for the process's own, which Prometheus names. Sums over a broker's whole are
 //! metrics of their own, so that a topic or group beyond the bound on series is missing only where it has a name.
 
+mod backups;
 mod broker;
 mod captured_tables;
 mod connectors;
@@ -117,6 +118,7 @@ fn scrape(watched: &Watched, bytes: usize) -> String {
     connectors::write(&mut exposition, &watched.connectors());
     schedule::write(&mut exposition, watched);
     subscriptions::write(&mut exposition, &watched.subscriptions());
+    watched.backups().iter().for_each(|status| backups::write(&mut exposition, status));
     process::write(&mut exposition);
     exposition.finish()
 }

@@ -14,7 +14,7 @@ use super::flags::ReplicaSetFlags;
 use super::process::{self, Kind};
 use super::subscription::Inspection;
 use super::text::{row, without_library_terms, write_columns};
-use crate::config::CLUSTER_POSTGRES;
+use crate::config::{BACKUP_URL, CLUSTER_POSTGRES, Layers};
 
 const ARBITER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The start of the error for a configuration whose only problem is that it has no connector.
@@ -49,7 +49,10 @@ impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
         let layers = self.connectors.layers(|layers| self.replica_set.add_to(layers));
         let (chosen, subscriptions) = match self.connectors.with_subscriptions() {
-            Err(error) if layers.has(CLUSTER_POSTGRES) && error.to_string().starts_with(NO_CONNECTOR) => {
+            Err(error)
+                if (layers.has(CLUSTER_POSTGRES) || layers.has(BACKUP_URL))
+                    && error.to_string().starts_with(NO_CONNECTOR) =>
+            {
                 Default::default()
             }
             chosen => chosen?,
@@ -79,11 +82,7 @@ impl Arguments {
             }
             let failures = examined.iter().flat_map(|(_, lines)| lines).filter(|line| line.1 == Verdict::Failed);
             let mut failed = failures.count();
-            if let Some(url) = layers.value(CLUSTER_POSTGRES) {
-                let line = match check_arbiter(url, layers.value("cluster.name").unwrap_or("pillion")).await {
-                    Ok(message) => ("replica set", Verdict::Passed, message),
-                    Err(error) => ("replica set", Verdict::Failed, format!("{error:#}")),
-                };
+            for line in of_broker(layers).await {
                 failed += usize::from(line.1 == Verdict::Failed);
                 if !self.json {
                     print(&line);
@@ -91,7 +90,7 @@ impl Arguments {
                 if examined.is_empty() {
                     examined.push((json!({ "connector": null }), Vec::new()));
                 }
-                // Every connector of a member depends on it.
+                // Every connector of this broker depends on it.
                 examined.iter_mut().for_each(|(_, lines)| lines.push(line.clone()));
             }
             if self.json {
@@ -104,6 +103,19 @@ impl Arguments {
             }
         })
     }
+}
+
+/// The findings about the replica set and the backups.
+async fn of_broker(layers: Layers) -> Vec<Line> {
+    let mut lines = Vec::new();
+    if let Some(url) = layers.value(CLUSTER_POSTGRES) {
+        lines.push(match check_arbiter(url, layers.value("cluster.name").unwrap_or("pillion")).await {
+            Ok(message) => ("replica set", Verdict::Passed, message),
+            Err(error) => ("replica set", Verdict::Failed, format!("{error:#}")),
+        });
+    }
+    lines.extend(super::backup::check(layers).await.map(|(verdict, message)| ("backup", verdict, message)));
+    lines
 }
 
 /// Checks that a member could read and write the row of the replica set `name`.

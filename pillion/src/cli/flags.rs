@@ -65,12 +65,19 @@ pub(super) struct BrokerFlags {
     /// Additional listener, with the address that it advertises to clients; can be repeated
     #[arg(long = "listener", value_name = "NAME://HOST:PORT[=ADVERTISED]")]
     pub(super) listeners: Vec<String>,
+    /// Let a restored data directory replace the original: rewind the replication slots, and start connectors,
+    /// subscriptions and backups. Use it once, then remove it
+    #[arg(long)]
+    pub(super) resume_after_restore: bool,
 }
 
 impl BrokerFlags {
     pub(super) fn add_to(&self, layers: &mut Layers) {
         if let Some(directory) = &self.data_dir {
             layers.add_flag("--data-dir", config::LOG_DIRS, directory.to_string_lossy().into_owned());
+        }
+        if self.resume_after_restore {
+            layers.add_flag("--resume-after-restore", "resume.after.restore", "true".to_owned());
         }
         let listen = self.listen.as_deref().map(|address| config::with_port(address, config::KAFKA_PORT));
         let listeners: Vec<&str> = listen.iter().chain(&self.listeners).map(String::as_str).collect();

@@ -56,6 +56,8 @@ pub(crate) const ADVERTISED_LISTENERS: &str = "advertised.listeners";
 pub(crate) const POSTGRES_URL: &str = "postgres.url";
 /// The database that decides which member of a replica set leads.
 pub(crate) const CLUSTER_POSTGRES: &str = "cluster.postgres";
+/// The destination of backups.
+pub(crate) const BACKUP_URL: &str = "backup.url";
 /// Whether the connector reads an outbox or captures ordinary tables.
 pub(crate) const CAPTURE: &str = "capture";
 /// Whether the connector makes table, publication and slot when they are missing.
@@ -129,7 +131,7 @@ static KEYS: LazyLock<Vec<Key>> = LazyLock::new(|| {
     let mut add = |part: Part, settings: &mut dyn Iterator<Item = &'static Description>| {
         keys.extend(settings.map(|description| Key { part, description }));
     };
-    add(Part::Broker, &mut broker.chain(own::IMAGES.descriptions()));
+    add(Part::Broker, &mut broker.chain(own::IMAGES.descriptions()).chain(pillion_backup::backup_settings()));
     // The manual lists `capture` directly after the database's URL.
     add(Part::Connector, &mut own::DATABASE.descriptions().take(1).chain(capture_settings().take(1)));
     add(Part::Connector, &mut own::DATABASE.descriptions().skip(1).chain(connector_settings()));

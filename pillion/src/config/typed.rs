@@ -1,7 +1,8 @@
 //! From texts to the broker's and the connector's own typed settings.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
+use pillion_backup::{BackupConfig, Destination, backup_settings};
 use pillion_broker::BrokerConfig;
 use pillion_cdc::{ConnectorConfig, PostgresUrl};
 use pillion_client::NewTopic;
@@ -41,6 +42,8 @@ pub(crate) struct Configuration {
     pub(crate) broker: Option<BrokerConfig>,
     /// `cluster.postgres`. Present when that broker is a member of a replica set.
     pub(crate) arbiter: Option<PostgresUrl>,
+    /// That broker's backups.
+    pub(crate) backup: BackupConfig,
     /// The connector of the plain keys. Present when the command runs connectors, unless those keys are only there for
     /// the named ones.
     pub(crate) connector: Option<ConnectorConfig>,
@@ -78,6 +81,7 @@ impl Configuration {
         let mut reader = Reader { settings: plain, problems, warnings };
         let mut broker = parts.broker.then(|| reader.broker());
         let arbiter = broker.as_ref().and_then(|config| reader.arbiter(config));
+        let backup = broker.as_ref().map(|config| reader.backup(&config.data_directory)).unwrap_or_default();
         if let Some(config) = &mut broker {
             let Reader { settings: plain, problems, warnings } = &mut reader;
             let has_client =
@@ -101,6 +105,7 @@ impl Configuration {
         Ok(Self {
             broker,
             arbiter,
+            backup,
             connector,
             named_connectors,
             subscriptions,
@@ -137,6 +142,20 @@ pub(crate) fn replica_set_access(layers: Layers) -> Result<(Option<PostgresUrl>,
     let url = reader.arbiter(&config);
     ConfigurationError::unless_none(reader.problems.iter().map(|problem| secrets.message(problem)).collect())?;
     Ok((url, config))
+}
+
+/// The settings of backups, and the data directory. The others are not checked, so a restore needs none of their files.
+///
+/// # Errors
+/// Every problem at once.
+pub(crate) fn backup_access(layers: Layers) -> Result<(BackupConfig, PathBuf), ConfigurationError> {
+    let secrets = layers.secrets();
+    let (Said { plain, .. }, problems, warnings) = layers.into_parts();
+    let mut reader = Reader { settings: plain, problems, warnings };
+    let directory = reader.data_directory();
+    let config = reader.backup(&directory);
+    ConfigurationError::unless_none(reader.problems.iter().map(|problem| secrets.message(problem)).collect())?;
+    Ok((config, directory))
 }
 
 struct Reader {
@@ -177,6 +196,22 @@ impl Reader {
         self.problems.extend(config.validate_membership().err().map(|error| error.to_string()));
         // The value may hold a password, so it is not repeated.
         value.parse().map_err(|error| self.problems.push(format!("cluster.postgres ({origin}): {error}"))).ok()
+    }
+
+    fn backup(&mut self, data_directory: &Path) -> BackupConfig {
+        let mut config = BackupConfig::default();
+        for (key, setting) in backup_settings().filter_map(|row| self.settings.get_key_value(row.name)) {
+            if let Err(error) = config.set(key, &setting.value) {
+                self.problems.push(format!("{key} ({}): {error}", setting.origin));
+            }
+        }
+        if let Some(Destination::Directory(path)) = &config.destination
+            && std::path::absolute(data_directory)
+                .is_ok_and(|data| path.starts_with(&data) && !path.starts_with(data.join("..")))
+        {
+            self.problems.push("backup.url is inside the data directory; choose a place on another disk".to_owned());
+        }
+        config
     }
 
     fn console(&mut self) -> (ConsoleConfig, ConsoleOptions) {

@@ -239,6 +239,7 @@ fn configuration(data: &Path, listen: &str, outboxes: &[(&str, &str)]) -> Result
     let mut broker = BrokerConfig::new(PathBuf::from(data), listen);
     broker.free_bytes_min = Some(FREE_BYTES_MIN);
     let configuration = Configuration {
+        backup: Default::default(),
         fixed: Default::default(),
         broker: Some(broker),
         arbiter: None,

@@ -56,8 +56,8 @@ macro_rules! page_tests {
 }
 
 page_tests! {
-    readme clients commands comparison configuration connector debezium deployment failover getting_started kafka limits
-    monitoring operations outbox performance postgres queues replica_sets saga scheduled_events security storage
+    readme backups clients commands comparison configuration connector debezium deployment failover getting_started kafka
+    limits monitoring operations outbox performance postgres queues replica_sets saga scheduled_events security storage
     subscriptions tables testing tracing troubleshooting
 }
 

@@ -14,7 +14,7 @@ struct Layer {
     never: &'static [&'static str],
 }
 
-const LAYERS: [Layer; 16] = [
+const LAYERS: [Layer; 17] = [
     Layer { folder: "wire/derive", may: &[], never: &[] },
     Layer { folder: "wire", may: &["pillion-wire-derive"], never: &[] },
     Layer { folder: "settings", may: &[], never: &[] },
@@ -28,6 +28,11 @@ const LAYERS: [Layer; 16] = [
     Layer {
         folder: "broker",
         may: &["pillion-wire", "pillion-settings", "pillion-tls", "pillion-trace-context"],
+        never: &["pillion-cdc"],
+    },
+    Layer {
+        folder: "backup",
+        may: &["pillion-broker", "pillion-settings", "pillion-trace-context"],
         never: &["pillion-cdc"],
     },
     Layer {
@@ -50,6 +55,7 @@ const LAYERS: [Layer; 16] = [
     Layer {
         folder: "pillion",
         may: &[
+            "pillion-backup",
             "pillion-broker",
             "pillion-cdc",
             "pillion-client",

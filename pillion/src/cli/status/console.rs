@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use pillion_client::{ClientConfig, SecurityConfig};
 use pillion_console::ConsoleConfig;
-use pillion_console::internal::{CapturedTable, Pause, Schedule, Subscription};
+use pillion_console::internal::{Backups, CapturedTable, Pause, Schedule, Subscription};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
@@ -29,6 +29,7 @@ pub(super) struct Overview {
     pub(super) connectors: Vec<Connector>,
     #[serde(default)]
     pub(super) subscriptions: Vec<Subscription>,
+    pub(super) backups: Option<Backups>,
     #[serde(skip)]
     pub(super) captured: CapturedTables,
 }
@@ -129,7 +130,14 @@ fn is_loopback(address: &str) -> bool {
 pub(super) async fn ask(console: &ConsoleAccess, cluster_id: &str) -> Option<Overview> {
     let answer = console.get("/api/overview").await?;
     let mut overview: Overview = read(&answer)?;
-    overview.broker.as_ref().filter(|broker| broker.cluster_id == cluster_id)?;
+    let is_same_cluster = match &overview.broker {
+        Some(broker) => broker.cluster_id == cluster_id,
+        // `pillion cdc` has no broker, and describes the cluster that it uses.
+        None => read::<serde_json::Value>(&console.get("/api/broker").await?)?["clusterId"] == cluster_id,
+    };
+    if !is_same_cluster {
+        return None;
+    }
     if overview.connectors.iter().any(Connector::captures_tables) {
         let answer = console.get("/api/captured-tables?limit=500").await;
         overview.captured = answer.as_ref().and_then(read).unwrap_or_default();

@@ -49,6 +49,7 @@ pub(super) fn document(look: &Look, rates: &Rates) -> Value {
         "groups": look.groups.iter().map(|lag| group(lag, rates)).collect::<Vec<_>>(),
         "groupsLeftOut": look.groups_left_out,
         "connectors": look.connectors.iter().map(|one| connector(one, look, rates)).collect::<Vec<_>>(),
+        "backups": look.console.as_ref().map(|console| &console.backups),
         "subscriptions": look.console.as_ref().map(|console| &console.subscriptions),
         "schedules": look.console.as_ref().map(|console| console.schedules().collect::<BTreeMap<_, _>>()),
         "capturedTables": captured.map(|captured| &captured.tables),

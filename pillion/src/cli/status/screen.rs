@@ -3,14 +3,14 @@
 use std::io::{self, Write};
 use std::time::{Duration, SystemTime};
 
-use pillion_console::internal::TableSnapshot;
+use pillion_console::internal::{Backups, TableSnapshot};
 
 use super::console::{CapturedTables, Overview};
 use super::look::{Connector, Look, Topic};
 use super::rates::Rates;
 use crate::cli::duration;
 use crate::cli::group::GroupLag;
-use crate::cli::text::{Table, counted, escaped, is_hidden_topic, or_dash, size, without_library_terms};
+use crate::cli::text::{Table, counted, escaped, instant, is_hidden_topic, or_dash, size, without_library_terms};
 
 /// Topics and groups shown, unless all are asked for.
 const ROWS_MAX: usize = 15;
@@ -26,6 +26,9 @@ pub(super) fn write(out: &mut impl Write, look: &Look, rates: &Rates, is_all: bo
     if let Some(console) = &look.console {
         write_schedules(out, console)?;
         write_subscriptions(out, console)?;
+        if let Some(Backups { destination: Some(url), newest_ms, .. }) = &console.backups {
+            writeln!(out, "\nlast backup to {}: {}", escaped(url), newest_ms.map_or("none".to_owned(), instant))?;
+        }
     }
     write_errors(out, look)
 }
@@ -297,6 +300,7 @@ fn write_errors(out: &mut impl Write, look: &Look) -> io::Result<()> {
     for one in look.console.iter().flat_map(|console| &console.subscriptions) {
         errors.extend(one.problems.iter().map(|problem| format!("subscription {}: {problem}", one.name)));
     }
+    errors.extend(look.console.iter().flat_map(|console| &console.backups).flat_map(|it| it.problems.clone()));
     if errors.is_empty() {
         return Ok(());
     }

@@ -1,0 +1,107 @@
+//! Reads a backup's chunks, to restore or to verify it.
+
+use std::collections::HashSet;
+use std::io;
+
+use futures_util::{Stream, StreamExt, TryStreamExt, stream};
+use pillion_broker::internal::backup::Restore;
+use tokio::task::spawn_blocking;
+
+use crate::Progress;
+use crate::chunk::ChunkId;
+use crate::error::{BackupError, Result};
+use crate::history::Entry;
+use crate::manifest::{Line, Manifest};
+use crate::store::Store;
+
+/// Each request holds a chunk before and after decompression.
+const REQUESTS_MAX: usize = 6;
+/// The most problems that are listed for one backup.
+const PROBLEMS_MAX: usize = 100;
+
+/// Writes a backup's logs, and leaves it to the caller to finish the restore. The writes block the calling thread.
+pub async fn restore(
+    store: &Store,
+    entry: &Entry,
+    manifest: &Manifest,
+    target: &mut Restore,
+    progress: Progress<'_>,
+) -> Result<()> {
+    let (mut contents, mut done) = (download(store, entry, manifest.chunks()), 0);
+    for line in manifest.lines() {
+        match line? {
+            Line::Log { directory, topic_id, start, end, .. } => {
+                target.add_log(&directory, topic_id.as_deref(), start, end)?;
+            }
+            Line::Segment { base_offset, chunks, .. } => {
+                target.add_segment(base_offset)?;
+                let mut of_segment = contents.by_ref().take(chunks.len());
+                while let Some((_, content)) = of_segment.try_next().await? {
+                    target.write(&content)?;
+                    done += content.len() as u64;
+                    progress(done, manifest.header.bytes);
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Verifies backups of one history, and reads a chunk that they share only once.
+#[derive(Default)]
+pub struct Verifier {
+    valid: HashSet<ChunkId>,
+}
+
+impl Verifier {
+    /// Returns a backup's missing and damaged objects.
+    ///
+    /// # Errors
+    /// If the destination cannot be read.
+    pub async fn verify(&mut self, store: &Store, entry: &Entry, progress: Progress<'_>) -> Result<Vec<String>> {
+        let problem = |error| match error {
+            BackupError::Missing { .. } | BackupError::Damaged { .. } => Ok(error.to_string()),
+            _ => Err(error),
+        };
+        let manifest = match entry.manifest(store).await {
+            Ok(manifest) => manifest,
+            Err(error) => return Ok(vec![problem(error)?]),
+        };
+        let mut unread = manifest.chunks().collect::<io::Result<Vec<_>>>()?;
+        unread.retain(|(id, _)| !self.valid.contains(id));
+        let (total, mut done, mut problems) = (unread.iter().map(|(_, bytes)| bytes).sum(), 0, Vec::new());
+        let mut contents = download(store, entry, unread.into_iter().map(Ok));
+        while let Some(content) = contents.next().await.filter(|_| problems.len() < PROBLEMS_MAX) {
+            match content {
+                Ok((id, content)) => {
+                    self.valid.insert(id);
+                    done += content.len() as u64;
+                    progress(done, total);
+                }
+                Err(error) => problems.push(problem(error)?),
+            }
+        }
+        Ok(problems)
+    }
+}
+
+/// The verified contents of chunks, in order.
+fn download(
+    store: &Store,
+    entry: &Entry,
+    chunks: impl Iterator<Item = io::Result<(ChunkId, u64)>>,
+) -> impl Stream<Item = Result<(ChunkId, Vec<u8>)>> + Unpin {
+    let start = move |chunk: io::Result<(ChunkId, u64)>| async move {
+        let (id, bytes) = chunk?;
+        Ok((id, tokio::spawn(read(store.clone(), id.key(&entry.history), id, bytes as usize)).await??))
+    };
+    stream::iter(chunks).map(start).buffered(REQUESTS_MAX)
+}
+
+async fn read(store: Store, key: String, id: ChunkId, bytes: usize) -> Result<Vec<u8>> {
+    let compressed = store.get(&key, zstd::zstd_safe::compress_bound(bytes) as u64).await?;
+    let is_valid = move |content: &Vec<u8>| content.len() == bytes && ChunkId::of(content) == id;
+    let content = spawn_blocking(move || zstd::bulk::decompress(&compressed, bytes).ok().filter(is_valid)).await?;
+    let reason = "its content does not match its SHA-256".to_owned();
+    content.ok_or_else(|| BackupError::Damaged { location: store.location(&key), reason })
+}

@@ -1,0 +1,33 @@
+//! The errors of this crate.
+
+use pillion_broker::internal::backup::{CutError, RestoreError};
+
+/// A failed backup, verification or restore. No message contains a key.
+#[derive(Debug, thiserror::Error)]
+#[allow(missing_docs)]
+pub enum BackupError {
+    #[error("cannot {action} {location}: {reason}")]
+    Store { action: &'static str, location: String, reason: String },
+    #[error("{location} is missing")]
+    Missing { location: String },
+    #[error("{location} is damaged: {reason}")]
+    Damaged { location: String, reason: String },
+    #[error("{location} has backup format version {version}, which this release cannot read; use a newer pillion")]
+    Version { location: String, version: u32 },
+    #[error(
+        "cannot back up {log}/{base_offset:020}.log: {reason}; see docs/backups.md#when-a-backup-fails. The newest backup is kept"
+    )]
+    Segment { log: String, base_offset: i64, reason: std::io::Error },
+    #[error("{0}")]
+    Selection(String),
+    #[error(transparent)]
+    Cut(#[from] CutError),
+    #[error(transparent)]
+    Restore(#[from] RestoreError),
+    #[error(transparent)]
+    Io(#[from] std::io::Error),
+    #[error("the process is stopping")]
+    Stopping(#[from] tokio::task::JoinError),
+}
+
+pub(crate) type Result<T> = std::result::Result<T, BackupError>;

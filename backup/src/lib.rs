@@ -1,0 +1,38 @@
+//! Unstable and internal to pillion: stores the broker's consistent cuts in a directory or in S3, and restores them.
+//!
+//! ```text
+//! <url>/<history>/chunks/<SHA-256>             a piece of a segment, compressed with zstd
+//! <url>/<history>/manifests/<number>-<time>    one complete backup; written after its chunks
+//! ```
+//! A *history* is the sequence of one broker's backups. A broker writes and deletes only in its own.
+
+#![cfg_attr(test, allow(clippy::unwrap_used))]
+
+mod chunk;
+mod config;
+mod destination;
+mod download;
+mod error;
+mod expiry;
+mod history;
+mod manifest;
+mod segment;
+mod store;
+mod upload;
+
+pub use config::{BackupConfig, backup_settings};
+pub use destination::Destination;
+pub use download::{Verifier, restore};
+pub use error::BackupError;
+pub use history::{Entry, History, Selection, histories};
+pub use manifest::{FORMAT_VERSION, Header, Manifest, Origin};
+pub use store::Store;
+pub use upload::{MEMORY_BYTES, Uploader};
+
+/// Receives the number of bytes that are done, and their total.
+pub type Progress<'a> = &'a (dyn Fn(u64, u64) + Sync);
+
+/// The current time in milliseconds since 1970.
+pub fn now_ms() -> i64 {
+    std::time::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_millis() as i64)
+}

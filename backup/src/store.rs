@@ -1,0 +1,167 @@
+//! Requests to the destination, each with a timeout and an error that names no key.
+
+use std::os::unix::fs::DirBuilderExt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::TryStreamExt;
+use object_store::path::Path;
+use object_store::{Error, ObjectStore, ObjectStoreExt, RetryError};
+use pillion_trace_context::causes;
+use tokio::task::spawn_blocking;
+
+use crate::config::BackupConfig;
+use crate::destination::Destination;
+use crate::error::{BackupError, Result};
+
+/// The limit of one request with its retries. It also covers a network file system that hangs.
+const TIMEOUT: Duration = Duration::from_secs(120);
+
+/// A destination's client. Keys are paths below its URL.
+#[derive(Clone)]
+pub struct Store {
+    objects: Arc<dyn ObjectStore>,
+    root: Path,
+    destination: Arc<Destination>,
+}
+
+impl Store {
+    /// Creates the client without sending a request. `None` without `backup.url`.
+    ///
+    /// # Errors
+    /// If the `AWS_*` variables are missing or invalid.
+    pub fn open(config: &BackupConfig) -> Result<Option<Self>> {
+        let Some(destination) = &config.destination else { return Ok(None) };
+        let failed = |reason| BackupError::Store { action: "use", location: destination.to_string(), reason };
+        let (objects, root) = destination.client(config.allows_instance_credentials).map_err(failed)?;
+        Ok(Some(Self { objects, root, destination: Arc::new(destination.clone()) }))
+    }
+
+    /// The destination.
+    pub fn destination(&self) -> &Destination {
+        &self.destination
+    }
+
+    /// Creates a missing directory for its owner only. A missing parent is an error, because it usually means that a
+    /// volume is not mounted.
+    pub(crate) async fn create_directory(&self) -> Result<()> {
+        let Destination::Directory(path) = self.destination().clone() else { return Ok(()) };
+        let create = move || if path.is_dir() { Ok(()) } else { std::fs::DirBuilder::new().mode(0o700).create(path) };
+        self.request("create", "", async { Ok(spawn_blocking(create).await?) }).await?.map_err(|error| {
+            self.failure("create", "", format!("{error}; check backup.url, and that its volume is mounted"))
+        })
+    }
+
+    /// Removes the temporary files that a killed process left in a directory. Listings do not show them.
+    pub(crate) async fn remove_partial_files(&self, key: &str, age: Duration) -> Result<()> {
+        let Destination::Directory(path) = self.destination() else { return Ok(()) };
+        let directory = path.join(key);
+        let remove = move || {
+            for file in std::fs::read_dir(directory).into_iter().flatten().flatten() {
+                let elapsed = || file.metadata().ok()?.modified().ok()?.elapsed().ok();
+                if file.file_name().to_string_lossy().contains('#') && elapsed() > Some(age) {
+                    // The next sweep tries again.
+                    let _ = std::fs::remove_file(file.path());
+                }
+            }
+        };
+        self.request("clean", key, async { Ok(spawn_blocking(remove).await?) }).await
+    }
+
+    pub(crate) async fn put(&self, key: &str, content: Vec<u8>) -> Result<()> {
+        self.request("write", key, self.objects.put(&self.path(key), content.into())).await.map(drop)
+    }
+
+    /// Reads an object, and stops after `bytes_max`. It requests no range, because some servers ignore one that ends
+    /// beyond the object.
+    pub(crate) async fn get(&self, key: &str, bytes_max: u64) -> Result<Bytes> {
+        let reading = async {
+            let mut pieces = match self.objects.get(&self.path(key)).await {
+                Ok(response) if response.meta.size <= bytes_max => return response.bytes().await.map(Some),
+                Err(error) if is_absent(&error) => return Ok(None),
+                response => response?.into_stream(),
+            };
+            let mut start = Vec::new();
+            while let Some(piece) = pieces.try_next().await?.filter(|_| (start.len() as u64) < bytes_max) {
+                start.extend_from_slice(&piece);
+            }
+            Ok(Some(start.into()))
+        };
+        self.request("read", key, reading).await?.ok_or_else(|| BackupError::Missing { location: self.location(key) })
+    }
+
+    /// Whether an object is known to exist with this size.
+    pub(crate) async fn has(&self, key: &str, bytes: usize) -> bool {
+        self.request("read", key, self.objects.head(&self.path(key))).await.is_ok_and(|it| it.size == bytes as u64)
+    }
+
+    pub(crate) async fn delete(&self, key: &str) -> Result<()> {
+        let deleting = async {
+            self.objects.delete(&self.path(key)).await.or_else(|error| is_absent(&error).then_some(()).ok_or(error))
+        };
+        self.request("delete", key, deleting).await
+    }
+
+    /// Visits the name of each object below `key`, with its modification time in milliseconds.
+    pub(crate) async fn list(&self, key: &str, mut visit: impl FnMut(&str, i64)) -> Result<()> {
+        let mut objects = self.objects.list(Some(&self.path(key)));
+        while let Some(object) = self.request("list", key, objects.try_next()).await? {
+            visit(object.location.filename().unwrap_or_default(), object.last_modified.timestamp_millis());
+        }
+        Ok(())
+    }
+
+    /// The names of the folders directly below the URL.
+    pub(crate) async fn folders(&self) -> Result<Vec<String>> {
+        let listing = self.request("list", "", self.objects.list_with_delimiter(Some(&self.root))).await?;
+        Ok(listing.common_prefixes.iter().filter_map(|path| path.filename().map(str::to_owned)).collect())
+    }
+
+    pub(crate) fn location(&self, key: &str) -> String {
+        if key.is_empty() { self.destination.to_string() } else { format!("{}/{key}", self.destination) }
+    }
+
+    fn path(&self, key: &str) -> Path {
+        self.root.parts().chain(key.split('/').map(Into::into)).collect()
+    }
+
+    fn failure(&self, action: &'static str, key: &str, reason: String) -> BackupError {
+        BackupError::Store { action, location: self.location(key), reason }
+    }
+
+    async fn request<T>(
+        &self,
+        action: &'static str,
+        key: &str,
+        request: impl Future<Output = object_store::Result<T>>,
+    ) -> Result<T> {
+        match tokio::time::timeout(TIMEOUT, request).await {
+            Ok(response) => response.map_err(|error| self.failure(action, key, reason(&error))),
+            Err(_) => Err(self.failure(action, key, format!("no response within {} s", TIMEOUT.as_secs()))),
+        }
+    }
+}
+
+fn is_absent(error: &Error) -> bool {
+    matches!(error, Error::NotFound { .. })
+}
+
+/// The cause of a failed request. Only the code of an S3 error is used, because its body repeats the access key.
+pub(crate) fn reason(error: &Error) -> String {
+    let response = causes::chain(error).find_map(|cause| cause.downcast_ref::<RetryError>());
+    let Some(status) = response.and_then(RetryError::status) else {
+        return causes::chain(error).last().map(ToString::to_string).unwrap_or_default();
+    };
+    let code = response.and_then(|it| it.body()?.split_once("<Code>")?.1.split_once('<')).map(|(code, _)| code);
+    let code = code.filter(|code| code.len() < 64 && code.bytes().all(|byte| byte.is_ascii_alphanumeric()));
+    let fix = match (status.as_u16(), code) {
+        (_, Some("RequestTimeTooSkewed")) => "; check this machine's clock",
+        (_, Some("AuthorizationHeaderMalformed")) => "; check the region",
+        (_, Some("InvalidObjectState")) => "; restore the objects from their archive storage class",
+        (401 | 403, _) => "; check the S3 keys, and that they may list, read, write and delete there",
+        (404, _) => "; check that the bucket exists",
+        _ => "",
+    };
+    format!("the server responded with {status}{}{fix}", code.map(|code| format!(" ({code})")).unwrap_or_default())
+}

@@ -1,0 +1,78 @@
+//! An S3 destination. `make test-s3` installs the server for the ignored tests.
+
+use anyhow::{Context, Result};
+use pillion_test_kit::{Program, tool};
+use pillion_test_postgres::HeldPort;
+
+use crate::scene::{Scene, now, produce};
+
+const KEY_ID: &str = "AKIDEXAMPLE4711";
+const SECRET: &str = "secret-of-the-test";
+
+fn scene(port: &HeldPort) -> Result<Scene> {
+    let mut scene = Scene::new()?;
+    scene.url = format!("s3://bucket/shop?endpoint=http://{}", port.address());
+    scene.variables = vec![("AWS_ACCESS_KEY_ID", KEY_ID), ("AWS_SECRET_ACCESS_KEY", SECRET)];
+    Ok(scene)
+}
+
+async fn served() -> Result<(Scene, (Program, HeldPort))> {
+    let port = HeldPort::any()?;
+    let scene = scene(&port)?;
+    std::fs::create_dir_all(scene.path("s3/bucket"))?;
+    std::os::unix::fs::symlink("s3/bucket/shop", scene.path("store"))?;
+    let mut rclone = tool(std::env::var_os("RCLONE").context("run `make test-s3`")?);
+    rclone.args([
+        "serve",
+        "s3",
+        "--config=",
+        &format!("--addr={}", port.address()),
+        &format!("--auth-key={KEY_ID},{SECRET}"),
+    ]);
+    rclone.arg(scene.path("s3"));
+    let server = Program::start_silent("rclone", rclone)?;
+    server.log_with("Starting s3 server").await?;
+    Ok((scene, (server, port)))
+}
+
+#[tokio::test]
+async fn an_unreachable_server_fails_backups_but_not_the_broker() -> Result<()> {
+    let port = HeldPort::any()?;
+    let scene = scene(&port)?;
+    let broker = scene.broker("data").start().await?;
+    produce(&broker, "1\n").await?;
+    broker.log_with("cannot list s3://bucket/shop").await?;
+    assert_eq!(broker.metric("pillion_backup_last_success_timestamp_seconds").await?, 0.0);
+    assert!(scene.command("restore --data-dir restored").fail().await?.contains("refused"));
+    assert!(!scene.path("restored").exists());
+    let error = scene.command("backup list").envs([("AWS_ACCESS_KEY_ID", "two\nlines")]).fail().await?;
+    assert!(error.contains("AWS_ACCESS_KEY_ID must be") && !error.contains("two"), "{error}");
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs an S3 server"]
+async fn the_newest_backup_loses_and_repeats_nothing() -> Result<()> {
+    let (scene, _server) = served().await?;
+    crate::lost_disk::under_load(&scene, "exactly-once").await
+}
+
+#[tokio::test]
+#[ignore = "needs an S3 server"]
+async fn expired_backups_free_their_chunks_and_no_others() -> Result<()> {
+    let (scene, _server) = served().await?;
+    crate::destination::expiry(&scene).await
+}
+
+#[tokio::test]
+#[ignore = "needs an S3 server"]
+async fn wrong_keys_and_a_missing_bucket_are_named_without_any_key() -> Result<()> {
+    let (mut scene, _server) = served().await?;
+    let variables = [("AWS_SECRET_ACCESS_KEY", "wrong-secret"), ("PILLION_LOG", "trace")];
+    let broker = scene.broker("data").envs(variables).start().await?;
+    let printed = now(&broker).fail().await? + &broker.log() + &broker.get("/api/overview").await?.text;
+    assert!(printed.contains("check the S3 keys") && !printed.contains("wrong-secret") && !printed.contains(KEY_ID));
+    scene.url = scene.url.replace("bucket", "absent");
+    assert!(scene.command("backup list").fail().await?.contains("check that the bucket exists"));
+    Ok(())
+}
