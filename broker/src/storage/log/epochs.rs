@@ -44,6 +44,11 @@ impl LeaderEpochs {
         }
     }
 
+    /// Forgets `epoch` and all later ones, as Kafka does when it resumes a log in an earlier epoch. None is saved yet.
+    pub(super) fn forget_from_epoch(&mut self, epoch: i32) {
+        self.starts.retain(|(earlier, _)| *earlier < epoch);
+    }
+
     /// Notes others' epochs behind these.
     pub(super) fn extend(&mut self, other: &Self) {
         other.starts.iter().for_each(|(epoch, start)| self.note(*epoch, *start));

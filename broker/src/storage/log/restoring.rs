@@ -145,7 +145,10 @@ impl RestoringLog {
         if log.segments.active_mut().is_some_and(|segment| segment.note(header, log.config.index_interval_bytes)) {
             log.flush_indexes().map_err(|source| log.failed(source))?;
         }
-        self.has_descending_epochs |= (0..log.latest_epoch()).contains(&header.leader_epoch);
+        if (0..log.latest_epoch()).contains(&header.leader_epoch) {
+            self.has_descending_epochs = true;
+            log.epochs.forget_from_epoch(header.leader_epoch);
+        }
         log.epochs.note(header.leader_epoch, header.base_offset);
         log.segments.advance_end(next_offset);
         if header.is_control() {
