@@ -6,7 +6,7 @@ use pillion_wire::messages::delete_records::{DeleteRecordsPartition, DeleteRecor
 use crate::support::{Client, TestBroker, batch, create_topic, fetch, list_offset, produce, read_all};
 
 /// Deletes below `offset` in partition 0; answers the low watermark and the code.
-fn delete(client: &mut Client, topic: &str, offset: i64) -> (i64, i16) {
+pub(crate) fn delete(client: &mut Client, topic: &str, offset: i64) -> (i64, i16) {
     let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset }];
     let topics = vec![DeleteRecordsTopic { name: topic.to_owned(), partitions }];
     let mut answer = client.call(&DeleteRecordsRequest { topics, timeout_ms: 1_000 }, 2);

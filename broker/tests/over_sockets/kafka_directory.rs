@@ -16,6 +16,7 @@ use pillion_wire::records::{BatchHeader, Record, read_batch};
 use serde_json::Value;
 use uuid::Uuid;
 
+use crate::backups::{restore_to_directory, take_cut};
 use crate::kafka_fixture::{KafkaFixture, LISTING};
 use crate::support::{
     Client, Fetched, TestBroker, batch, config, eventually, fetch, list_offset, metadata, produce, producer_id, split,
@@ -283,4 +284,17 @@ fn a_directory_that_cannot_be_taken_over_is_not_touched() {
     let started = TestBroker::try_start(Arc::new(RealDisk), config(&fixture.data(), &SETTINGS));
     assert!(matches!(started, Err(StartError::Adoption(AdoptionError::NoMetadata(_)))), "it must not start");
     assert_eq!(left(), before);
+}
+
+#[test]
+fn backups_of_an_adopted_directory_restore_every_batch() {
+    let (fixture, pristine) = (KafkaFixture::unpack(), KafkaFixture::unpack());
+    let original = TestBroker::start(&fixture.data(), &SETTINGS);
+    let directory = restore_to_directory(&take_cut(&original.backups()));
+    let restored = TestBroker::start(directory.path(), &SETTINGS);
+    for (topic, index) in listing().into_keys() {
+        // The markers of open transactions follow.
+        let batches = fetch_all(&mut restored.client(), &topic, index).concat();
+        assert!(batches.starts_with(&segments(&pristine.data(), &topic, index)), "{topic}-{index}");
+    }
 }

@@ -3,6 +3,7 @@
 mod amplification;
 mod authentication;
 mod authorization;
+mod backups;
 mod bad_bodies;
 mod bad_frames;
 mod bad_topics;

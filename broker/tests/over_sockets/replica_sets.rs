@@ -3,6 +3,7 @@
 mod access;
 mod acknowledgements;
 mod arbiter;
+mod backups;
 mod bad_input;
 mod clients;
 mod copying;

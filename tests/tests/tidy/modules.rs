@@ -36,6 +36,7 @@ const ORDERS: &[Order] = &[
     Order {
         folder: "broker/src/server/",
         modules: &[
+            "backup",
             "start",
             "member",
             "serving",
@@ -67,6 +68,7 @@ const ORDERS: &[Order] = &[
             "checks",
             "outbox",
             "admin",
+            "backup",
             "connector",
             "schedule",
             "source",

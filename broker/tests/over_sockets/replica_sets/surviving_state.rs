@@ -1,10 +1,13 @@
-//! Users, ACLs, quotas, settings, and the state of consumer and share groups after a failover.
+//! Users, ACLs, quotas, settings, and the state of consumer and share groups after a failover or a restore.
 
+use pillion_broker::SimulatedDisk;
+use pillion_broker::internal::backup;
 use pillion_wire::ErrorCode;
 use pillion_wire::messages::alter_user_scram_credentials::ScramCredentialUpsertion;
 use pillion_wire::messages::*;
 
 use crate::authorization::grants::{self, WRITE, logged_in, set_acls, set_quota};
+use crate::backups::{restore_to_disk, take_cut};
 use crate::groups::member as groups;
 use crate::groups::share::consumer::{self as share, ACCEPT, Consumer, RELEASE};
 use crate::replica_sets::clients::setting;
@@ -42,11 +45,16 @@ fn users_acls_quotas_and_settings_survive() {
     assert_eq!((before.0.len(), before.1.len()), (1, 1));
 
     fail_over(&mut set);
-    let (mut admin, mut alice) = (logged_in(set.leader_client(), "admin"), logged_in(set.leader_client(), "alice"));
-    assert_eq!(describe(&mut admin), before);
-    assert_eq!(setting(&mut admin, (2, "payments"), "retention.ms"), "123456789");
-    let codes = [TOPIC, "payments"].map(|topic| produce(&mut alice, topic, 0, batch(&["a"])).error_code);
-    assert_eq!(codes, [0, ErrorCode::TopicAuthorizationFailed.code()]);
+    let disk = SimulatedDisk::new();
+    restore_to_disk(&take_cut(&backup::source(&set.process(set.leader()).broker)), &disk).unwrap();
+    let restored = share::start_on(&disk, &grants::SETTINGS);
+    for address in [set.address(set.leader()), restored.address] {
+        let [mut admin, mut alice] = ["admin", "alice"].map(|user| logged_in(Client::connect(address), user));
+        assert_eq!(describe(&mut admin), before);
+        assert_eq!(setting(&mut admin, (2, "payments"), "retention.ms"), "123456789");
+        let codes = [TOPIC, "payments"].map(|topic| produce(&mut alice, topic, 0, batch(&["a"])).error_code);
+        assert_eq!(codes, [0, ErrorCode::TopicAuthorizationFailed.code()]);
+    }
 }
 
 #[test]

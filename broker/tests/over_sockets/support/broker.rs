@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
+use pillion_broker::internal::backup;
 use pillion_broker::{
     Broker, BrokerConfig, BrokerObserver, DataDirectoryError, Disk, RealDisk, RunningBroker, StartError, StopError,
     Unready,
@@ -94,6 +95,10 @@ impl TestBroker {
     pub(crate) fn reload_from(&self, config: BrokerConfig) -> Vec<&'static str> {
         let (runtime, running) = self.runtime.as_ref().zip(self.running.as_ref()).expect("it runs until it is stopped");
         runtime.block_on(running.reload(config)).expect("it runs")
+    }
+
+    pub(crate) fn backups(&self) -> backup::BackupSource {
+        backup::source(self.running.as_ref().expect("it runs until it is stopped"))
     }
 
     /// A new connection.
