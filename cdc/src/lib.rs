@@ -18,6 +18,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used))]
 
 mod admin;
+mod backup;
 mod capture;
 mod catalog;
 pub mod checks;
@@ -67,6 +68,11 @@ pub mod internal {
     pub use crate::setup::scheduled::{ScheduleError, apply_schedule, schedule_statements};
     pub use crate::setup::split_at_slot;
     pub use crate::status::{ScheduleStatus, schedule_status};
+
+    /// Copies of a connector's slot, for backups of the broker.
+    pub mod backup {
+        pub use crate::backup::*;
+    }
 
     /// Delivery of topics into a PostgreSQL table.
     pub mod subscription {

@@ -12,9 +12,11 @@ use crate::postgres::Lsn;
 use crate::progress::Reached;
 
 mod schedule;
+mod stream;
 mod tables;
 
 pub use schedule::{ScheduleStatus, schedule_status};
+pub(crate) use stream::{PAUSE_TIMEOUT, PauseRequest, SlotSession};
 pub(crate) use tables::TableCounters;
 pub use tables::{StaleState, Staleness, TableOperation, TableSnapshot, TableSnapshotState, TableStatus};
 
@@ -123,6 +125,19 @@ struct Shared {
     suspended_since_ms: watch::Sender<Option<i64>>,
     tables: tables::Tables,
     schedule: schedule::Schedule,
+    stream: stream::StreamHandle,
+    start_stage: Mutex<StartStage>,
+}
+
+/// How far the start has got that `adopt.slot` and `accept.timeline` were given for, as of the last session's end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub(crate) enum StartStage {
+    /// The stream may still contradict the stored progress.
+    #[default]
+    Unverified,
+    Verified,
+    /// There is progress from which a start needs neither setting.
+    Committed,
 }
 
 impl Status {
@@ -192,6 +207,19 @@ impl Status {
     /// Whether the last check of a paused or suspended connector found its slot missing or invalidated.
     pub fn is_slot_lost(&self) -> bool {
         self.shared.is_slot_lost.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn stream(&self) -> &stream::StreamHandle {
+        &self.shared.stream
+    }
+
+    pub(crate) fn start_stage(&self) -> StartStage {
+        *self.shared.start_stage.lock()
+    }
+
+    pub(crate) fn reach_start_stage(&self, stage: StartStage) {
+        let mut reached = self.shared.start_stage.lock();
+        *reached = stage.max(*reached);
     }
 
     pub(crate) fn set_slot_lost(&self, is_lost: bool) {

@@ -94,7 +94,7 @@ impl ConnectorError {
         let text = match &self {
             ConnectorError::Start(error) => error.for_tables(),
             ConnectorError::OtherHistory(divergence) => Some(format!(
-                "{divergence}. If publication.name was just changed, run once more with the previous one. Otherwise the database was restored and its history has diverged: start once with --accept-timeline (accept.timeline=true) to resume from the slot's position. The tables are then snapshotted again, unless snapshot.mode is no_data; rows that only the lost history had stay in the topics"
+                "{divergence}. If publication.name was just changed, run once more with the previous one. Otherwise the database was restored and its history has diverged: start once with --accept-timeline (accept.timeline=true) to resume from the slot's position. The tables are then resynchronized. If the status reports a table as stale instead, run `pillion cdc resync`"
             )),
             _ => None,
         };

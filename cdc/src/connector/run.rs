@@ -20,7 +20,7 @@ use crate::publish::{Cluster, PublishError, Publisher};
 use crate::router::Router;
 use crate::source::polling::identity;
 use crate::source::{ReplicationError, ReplicationSession, ReplicationSource, Resume};
-use crate::status::State;
+use crate::status::{StartStage, State};
 
 /// Connecting to a broker may take half a minute to fail; the log says that it is tried well before.
 const SILENCE_MAX: Duration = Duration::from_secs(2);
@@ -146,7 +146,9 @@ impl<S: ReplicationSource, C: Cluster> Engine<S, C> {
             return self.find_former_row(session, &server, row_lsn).await;
         }
         let published_to = self.published_to.filter(|_| is_first);
-        let beginning = Beginning { confirmed: server.slot.confirmed, published: published.clone(), published_to };
+        let (confirmed, may_adopt) = (server.slot.confirmed, self.config.adopt_slot && !server.slot.is_pending);
+        let is_adopted = may_adopt && publisher.progress().is_some_and(|stored| stored.slot_limit() < confirmed);
+        let beginning = Beginning { confirmed, published: published.clone(), published_to, is_adopted };
         self.config.status.set_state(State::Streaming);
         self.config.status.add_session();
         let mut stream = Stream::start(via, (session, beginning), (&mut publisher, &mut self.broker), refusals);
@@ -156,12 +158,12 @@ impl<S: ReplicationSource, C: Cluster> Engine<S, C> {
             self.refused_sessions = 0;
         }
         let ended = stream.leave(ended, &self.cancelled).await;
-        let committed = stream.committed().clone();
+        let (committed, is_verified) = (stream.committed().clone(), stream.is_verified());
         let session = stream.into_session();
         self.remember(&server, &committed);
-        if committed != published {
-            // They were given for what the operator knew of; the next contradiction is news.
-            (self.config.adopt_slot, self.config.accept_timeline) = (false, false);
+        // A table connector may commit its state or a heartbeat before the stream has been compared with the progress.
+        if is_verified {
+            self.started(committed != published);
         }
         if let Ended::Session(error) = ended {
             match error {
@@ -176,6 +178,15 @@ impl<S: ReplicationSource, C: Cluster> Engine<S, C> {
         session.close().await;
         publisher.close().await;
         self.publishing_ended(ended, committed, refusals).await
+    }
+
+    /// Notes a session whose stream agreed with its start position.
+    fn started(&mut self, has_committed: bool) {
+        self.config.status.reach_start_stage(if has_committed { StartStage::Committed } else { StartStage::Verified });
+        if has_committed {
+            // The operator allowed these for the situation at the start, not for a later contradiction.
+            (self.config.adopt_slot, self.config.accept_timeline, self.diverged) = (false, false, None);
+        }
     }
 
     /// Spends a session on looking for the row of `slot.start.lsn`; whether another one is to follow.
@@ -356,6 +367,7 @@ impl<S: ReplicationSource, C: Cluster> Engine<S, C> {
         if matches!(error, PublishError::Refused(_)) {
             return Err(ConnectorError::Broker { position: None, reason: error });
         }
+        self.cluster.note_failure(&error);
         let reason = causes::text(&error);
         self.config.status.set_state(State::WaitingForBroker);
         self.config.status.set_error(&reason);

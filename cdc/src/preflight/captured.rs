@@ -233,7 +233,7 @@ fn publication(config: &ConnectorConfig, tables: &TableSet) -> Option<Problem> {
     let (name, options) = (&config.publication, &config.capture);
     let Some(publication) = &tables.catalog.publication else {
         let message = format!(
-            "publication {name} does not exist. Run `pillion cdc init --apply`, or correct publication.name. If it was dropped, the changes since then are missing from the stream: drop the slot too, and {RECOVERY}"
+            "publication {name} does not exist. Run `pillion cdc init --apply`, or correct publication.name. If it was dropped, the changes since then are missing from the stream: drop the slot and its backup copies, which `pillion doctor` lists. Then {RECOVERY}"
         );
         return Some(Problem::of_connector(Check::Publication, Scope::Missing, message));
     };
@@ -310,7 +310,7 @@ pub(crate) async fn slot(client: &Client, name: &str) -> Result<Option<(CheckFai
                 "replication slot {name} does not exist. Run `pillion cdc init --apply`, or start with --auto-init. If the connector has run before, {RECOVERY}"
             )),
             CheckFailure::SlotInvalidated { cause, confirmed, .. } => (Scope::Connector, format!(
-                "replication slot {name} is invalidated ({cause}). Changes committed since {confirmed} are no longer in the stream. Drop the slot with `SELECT pg_drop_replication_slot({})`, {RECOVERY}",
+                "replication slot {name} is invalidated ({cause}). Changes committed since {confirmed} are no longer in the stream. Drop the slot with `SELECT pg_drop_replication_slot({})`, and its backup copies, which `pillion doctor` lists. Then {RECOVERY}",
                 literal(name)
             )),
             other => (Scope::Connector, other.to_string()),

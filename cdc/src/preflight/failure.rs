@@ -138,7 +138,7 @@ pub enum CheckFailure {
     },
     /// Postgres gave the slot up.
     #[error(
-        "replication slot {name} is invalidated ({cause}). Rows committed since {confirmed} are no longer in the stream. Drop the slot with `SELECT pg_drop_replication_slot({quoted})`, run `pillion outbox init`, publish the missing events with `pillion outbox republish --from ID` (`pillion outbox status` shows the id of the last published event), and start once with --adopt-slot",
+        "replication slot {name} is invalidated ({cause}). Rows committed since {confirmed} are no longer in the stream. Drop the slot with `SELECT pg_drop_replication_slot({quoted})`, and its backup copies, which `pillion doctor` lists. Then run `pillion outbox init`, publish the missing events with `pillion outbox republish --from ID` (`pillion outbox status` shows the id of the last published event), and start once with --adopt-slot",
         quoted = literal(name)
     )]
     SlotInvalidated {
@@ -159,7 +159,7 @@ pub enum CheckFailure {
     },
     /// The server has not the two replication slots free that it takes to make one.
     #[error(
-        "fewer than two of the server's {limit} replication slots are free, and creating a slot needs two. Raise max_replication_slots and restart PostgreSQL, or drop an unused slot (SELECT slot_name FROM pg_replication_slots WHERE NOT active)"
+        "fewer than two of the server's {limit} replication slots are free, and creating a slot needs two. Raise max_replication_slots and restart PostgreSQL, or drop an unused slot (SELECT slot_name FROM pg_replication_slots WHERE NOT active). Slots with _backup_ in their names are the copies that backups need; drop them only together with their slot"
     )]
     NoFreeSlot {
         /// `max_replication_slots`.

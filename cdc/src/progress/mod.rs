@@ -24,7 +24,7 @@ pub(crate) use overlap::Overlap;
 pub(crate) use reading::{ReadingError, read};
 pub(crate) use record::encode;
 pub use start::StartError;
-pub(crate) use start::{Choices, check};
+pub(crate) use start::{Choices, RESTORE_GUIDE, check, repair_advice};
 
 const TOPIC_PREFIX: &str = "__pillion-progress-";
 /// Starts [`Progress::snapshot`] in the progress of a table connector.
@@ -126,6 +126,11 @@ impl Progress {
     /// Whether the last rows were read from an outbox table, and so have no position in the WAL.
     pub(crate) fn is_read_from_table(&self) -> bool {
         self.snapshot.is_some() && self.table_state().is_none()
+    }
+
+    /// The latest position of a slot that has everything unpublished. A snapshot's rows are one byte before the slot.
+    pub(crate) fn slot_limit(&self) -> Lsn {
+        Lsn::new(self.end_lsn.as_u64().saturating_add(self.is_read_from_table().into()))
     }
 
     /// Whether row `ordinal` (from 1) of the transaction whose commit record starts at `commit_lsn` is published.

@@ -4,6 +4,8 @@
 //! restored from a copy looks the same once it has written enough, and then other rows stand at the positions that count
 //! as published. So the stream must bring the last published row where it stood, and no row between that and the
 //! progress' end. Invariant: until it has, the slot is told nothing, so that those other rows can still be had.
+//!
+//! The same workload can write the same ids at the same positions again, so the commit time is compared too.
 
 use bytes::Bytes;
 use thiserror::Error;
@@ -36,16 +38,30 @@ pub(crate) struct Overlap {
     published: Progress,
     /// Whether the last published row is still to come.
     awaits_last_row: bool,
+    /// The last published row's commit time, unless an earlier release wrote the progress.
+    commit_time_micros: Option<i64>,
+    /// Whether the transaction at that row's position has another commit time.
+    is_replaced: bool,
 }
 
 impl Overlap {
     /// Of a stream that begins at `confirmed`; `None` where it repeats nothing, or no row is known to hold it against.
-    pub(crate) fn of(published: &Progress, confirmed: Lsn) -> Option<Overlap> {
+    pub(crate) fn of(published: &Progress, commit_time_micros: Option<i64>, confirmed: Lsn) -> Option<Overlap> {
         // Rows read from the table have no place in the log.
         let knows_a_row = published.commit_lsn > Lsn::ZERO && !published.is_read_from_table();
         let awaits_last_row = published.commit_lsn >= confirmed;
-        (knows_a_row && (awaits_last_row || confirmed < published.end_lsn))
-            .then(|| Overlap { published: published.clone(), awaits_last_row })
+        (knows_a_row && (awaits_last_row || confirmed < published.end_lsn)).then(|| Overlap {
+            published: published.clone(),
+            awaits_last_row,
+            commit_time_micros,
+            is_replaced: false,
+        })
+    }
+
+    /// Takes the beginning of a transaction.
+    pub(crate) fn begin(&mut self, commit_lsn: Lsn, commit_time_micros: i64) {
+        self.is_replaced |= commit_lsn == self.published.commit_lsn
+            && self.commit_time_micros.is_some_and(|published| published != commit_time_micros);
     }
 
     /// Takes in a row, by its transaction's commit and its ordinal there.
@@ -74,6 +90,7 @@ impl Overlap {
     /// Whether the overlap is behind a stream that has brought everything committed before `position`.
     pub(crate) fn is_over_at(&self, position: Lsn) -> Result<bool, Divergence> {
         match self.awaits_last_row {
+            _ if self.is_replaced => Err(Divergence::Missing(self.published.commit_lsn)),
             true if position > self.published.commit_lsn => Err(Divergence::Missing(self.published.commit_lsn)),
             true => Ok(false),
             false => Ok(position >= self.published.end_lsn),

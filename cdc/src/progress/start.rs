@@ -8,6 +8,9 @@ use thiserror::Error;
 use super::{Progress, SourceName};
 use crate::postgres::{Lsn, ServerIdentity};
 
+pub(crate) const RESTORE_GUIDE: &str = "docs/backups.md#restore-an-older-backup";
+const REPAIR_OUTBOX: &str = "publish the missing rows with `pillion outbox audit --repair` before the table is pruned (add --since if it reports them as unverifiable)";
+
 /// What the operator has allowed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Choices {
@@ -22,7 +25,7 @@ pub(crate) struct Choices {
 pub enum StartError {
     /// Nothing says what was published before the slot's position.
     #[error(
-        "slot {slot} is at {confirmed}, but topic {topic} has no progress record. If the broker's data directory is new or empty, or the topic was deleted, see docs/operations.md#recover-a-lost-volume. If Debezium used the slot, see docs/debezium.md#migrate. To publish only the rows committed after {confirmed}, start once with --adopt-slot (adopt.slot=true). With snapshot=initial, drop an unused slot (one that no connector has read), because the slot is created together with the snapshot"
+        "slot {slot} is at {confirmed}, but topic {topic} has no progress record. If the broker's data directory is new or empty, or the topic was deleted, see docs/operations.md#recover-a-lost-volume. If it was restored, see {RESTORE_GUIDE}. If Debezium used the slot, see docs/debezium.md#migrate. To publish only the rows committed after {confirmed}, start once with --adopt-slot (adopt.slot=true). With snapshot=initial, drop an unused slot (one that no connector has read), because the slot is created together with the snapshot"
     )]
     NoProgress {
         /// The slot.
@@ -34,7 +37,7 @@ pub enum StartError {
     },
     /// The slot has moved on without us: it was made anew, or advanced.
     #[error(
-        "slot {slot} is at {confirmed}, but rows are published only up to {published}. The slot was recreated or advanced by something else, so rows committed between the two positions are not in the stream. Publish them from the table (pillion outbox republish --from {published}), then start once with --adopt-slot (adopt.slot=true)"
+        "slot {slot} is at {confirmed}, but rows are published only up to {published}. The broker was probably restored from a backup; otherwise the slot was recreated or advanced. Rows committed between the two positions are not in the stream. Start once with --adopt-slot (adopt.slot=true), then {REPAIR_OUTBOX}. See {RESTORE_GUIDE}"
     )]
     SlotAhead {
         /// The slot.
@@ -46,7 +49,7 @@ pub enum StartError {
     },
     /// The slot is gone.
     #[error(
-        "slot {slot} does not exist, and rows are published only up to {published}, so rows committed since then cannot be streamed. Create the slot (pillion outbox init), publish those rows from the table (pillion outbox republish --from {published}), then start once with --adopt-slot (adopt.slot=true)"
+        "slot {slot} does not exist, and rows are published only up to {published}, so rows committed since then cannot be streamed. Create the slot (pillion outbox init --apply), start once with --adopt-slot (adopt.slot=true), then {REPAIR_OUTBOX}"
     )]
     SlotGone {
         /// The slot.
@@ -104,7 +107,7 @@ impl StartError {
             ),
             StartError::SlotAhead { slot, confirmed, published } => (
                 format!(
-                    "slot {slot} is at {confirmed}, but changes are published only up to {published}. The slot was recreated or advanced by something else, so the changes in between are lost"
+                    "slot {slot} is at {confirmed}, but changes are published only up to {published}. The broker was probably restored from a backup (see {RESTORE_GUIDE}); otherwise the slot was recreated or advanced. The changes in between are not in the stream"
                 ),
                 "--adopt-slot (adopt.slot=true)",
             ),
@@ -117,8 +120,16 @@ impl StartError {
             _ => return None,
         };
         Some(format!(
-            "{cause}. Start once with {flag} to resume from the slot's position. The tables are then resynchronized, or reported as stale if snapshot.mode is no_data"
+            "{cause}. Start once with {flag} to resume from the slot's position. The tables are then resynchronized, which also deletes the rows that no longer exist. If the status reports a table as stale instead, run `pillion cdc resync`"
         ))
+    }
+}
+
+/// The step that fills a gap in the topics while the connector runs, as the end of a sentence.
+pub(crate) fn repair_advice(captures_tables: bool) -> &'static str {
+    match captures_tables {
+        true => "run `pillion cdc audit --repair`, which resynchronizes the tables that differ from their topics",
+        false => REPAIR_OUTBOX,
     }
 }
 
@@ -179,9 +190,7 @@ pub(crate) fn check(
     if progress.timeline != server.timeline && !choices.accept_timeline {
         return Err(StartError::Timeline { published, was: progress.timeline, is: server.timeline });
     }
-    // Rows that were there before the slot have the position just before it.
-    let is_before_slot = progress.is_read_from_table() && confirmed.bytes_since(published) == 1;
-    if confirmed > published && !is_before_slot {
+    if confirmed > progress.slot_limit() {
         if choices.adopt_slot {
             return from_slot();
         }

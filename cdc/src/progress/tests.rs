@@ -69,7 +69,7 @@ fn a_slot_ahead_of_the_progress_was_moved_by_another_and_halts() {
     let kept = progress(300, 2, 310);
     let error = begin(&server(311, true), Some(&kept), NONE).unwrap_err();
     assert!(matches!(error, StartError::SlotAhead { .. }), "{error}");
-    assert!(error.to_string().contains("republish --from 0/136"), "{error}");
+    assert!(error.to_string().contains("up to 0/136. The broker was probably restored"), "{error}");
     assert_eq!(begin(&server(311, true), Some(&kept), ADOPT).unwrap().end_lsn, Lsn::new(311));
 }
 

@@ -95,6 +95,10 @@ pub trait Cluster: Send + Sync {
     ) -> impl Future<Output = Result<Option<Progress>, PublishError>> + Send {
         async { Ok(None) }
     }
+
+    /// Takes the error that has ended a publisher, before the next one connects.
+    #[doc(hidden)]
+    fn note_failure(&self, _error: &PublishError) {}
 }
 
 /// A connection to a cluster.
@@ -106,6 +110,16 @@ pub trait Publisher: Send + Sync {
 
     /// The last progress committed before this publisher was made; `None` where there is none.
     fn progress(&self) -> Option<&Progress>;
+
+    /// The PostgreSQL commit time of the latest progress's last row, in microseconds since the Unix epoch, if it is stored.
+    #[doc(hidden)]
+    fn commit_time(&self) -> Option<i64> {
+        None
+    }
+
+    /// Sets the commit time that is stored with the next progress.
+    #[doc(hidden)]
+    fn set_commit_time(&mut self, _micros: Option<i64>) {}
 
     /// Where there is no progress: another database system that has published here under the slot's name.
     fn other_system(&self) -> Option<&str> {

@@ -32,6 +32,7 @@ mod republish;
 mod routing;
 mod scheduled;
 mod setup;
+mod slot_copies;
 mod snapshot;
 mod table_snapshots;
 mod table_swapped;

@@ -18,6 +18,7 @@
 mod calls;
 mod config;
 mod driver;
+pub(crate) mod epoch;
 mod error;
 mod machine;
 mod markers;
@@ -44,7 +45,7 @@ use shared::{Commands, Filling, Shared};
 
 use crate::client::ClientShared;
 use crate::committed::{CommittedOffset, GroupMetadata};
-use crate::producer::{Acks, DeliveryHandle, Dispatch, ProduceError, Producer, ProducerRecord, Watch};
+use crate::producer::{Acks, DeliveryHandle, Dispatch, Identity, ProduceError, Producer, ProducerRecord, Watch};
 
 /// Transactions begun and not ended, at most.
 const IN_FLIGHT_MAX: usize = 16;
@@ -54,6 +55,8 @@ pub struct TransactionalProducer {
     producer: Producer,
     shared: Arc<Shared>,
     commands: Commands,
+    client: Arc<ClientShared>,
+    first_identity: Identity,
 }
 
 impl TransactionalProducer {
@@ -84,7 +87,7 @@ impl TransactionalProducer {
         let (commands, receiver) = mpsc::unbounded_channel();
         let driver = Driver::new(calls, shared.clone(), producer.clone(), initialized, receiver);
         client.connector.tasks.spawn(driver.run());
-        Ok(Self { producer, shared, commands })
+        Ok(Self { producer, shared, commands, client, first_identity: initialized.0 })
     }
 
     /// Begins a transaction, also while earlier ones are being committed; waits while as many are under way as the

@@ -41,14 +41,14 @@ async fn a_slot_made_anew_while_the_connector_was_away_halts_it_for_rows_are_mis
     scene.restart_connector()?;
     let status = scene.connector.ended().await?;
     let log = scene.connector.log();
-    assert!(!status.success() && log.contains("pillion outbox republish --from"), "{status}: {log}");
+    assert!(!status.success() && log.contains("pillion outbox audit --repair"), "{status}: {log}");
     assert!(log.contains("adopt.slot"), "{log}");
 
     drop_slot(&client).await?;
     scene.restart_connector()?;
     let status = scene.connector.ended().await?;
     let log = scene.connector.log();
-    assert!(!status.success() && log.contains("pillion outbox republish --from"), "{status}: {log}");
+    assert!(!status.success() && log.contains("pillion outbox audit --repair"), "{status}: {log}");
     Ok(())
 }
 

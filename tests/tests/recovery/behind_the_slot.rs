@@ -102,7 +102,7 @@ async fn events_that_only_the_lost_disk_had_are_published_again_from_the_table()
     ensure!(status.code() == Some(1), "{status}");
     let said = relay.log();
     let position =
-        said.split("republish --from ").nth(1).and_then(|rest| rest.split(')').next()).context(said.clone())?;
+        said.split("published only up to ").nth(1).and_then(|rest| rest.split('.').next()).context(said.clone())?;
     ensure!(said.contains("--adopt-slot"), "{said}");
     expect(&broker, &[1, 2, 3]).await?;
 

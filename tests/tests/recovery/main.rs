@@ -5,6 +5,7 @@
 
 mod backups;
 mod behind_the_slot;
+mod connectors;
 mod releases;
 mod replica_sets;
 mod scene;

@@ -32,10 +32,11 @@ use super::relay::Relay;
 use super::waiting::Waiting;
 use crate::config::{ConnectorConfig, Delivery};
 use crate::postgres::{Lsn, pace};
-use crate::progress::Progress;
+use crate::progress::{Overlap, Progress};
 use crate::publish::{PublishError, Publisher};
 use crate::router::Router;
 use crate::source::{ReplicationError, ReplicationEvent, ReplicationSession};
+use crate::status::{PAUSE_TIMEOUT, PauseRequest};
 use changes::{ChangeHandler, Wakeup};
 use in_flight::Settled;
 use reader::Reader;
@@ -82,6 +83,8 @@ pub(super) struct Beginning {
     pub(super) published: Progress,
     /// The last row that the slot's former owner published.
     pub(super) published_to: Option<StreamPlace>,
+    /// Whether `published` skips a gap after the stored progress. The audit that fills the gap waits for its commit.
+    pub(super) is_adopted: bool,
 }
 
 impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
@@ -92,10 +95,14 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
         (publisher, broker): (&'a mut P, &'a mut Waiting),
         refusals: &'a mut Refusals,
     ) -> Self {
-        let Beginning { confirmed, published, published_to } = beginning;
-        let reader = Reader::start(session, confirmed, &published, published_to);
+        let Beginning { confirmed, published, published_to, is_adopted } = beginning;
+        let overlap = Overlap::of(&published, publisher.commit_time(), confirmed);
+        let reader = Reader::start(session, overlap, &published, published_to);
         via.config.status.set_confirmed(published.end_lsn);
-        let writer = Writer::new(*via, publisher, broker, refusals, published);
+        let mut writer = Writer::new(*via, publisher, broker, refusals, published);
+        if is_adopted {
+            writer.require_commit();
+        }
         Stream {
             via: *via,
             tables: Tables::new(via.config),
@@ -110,6 +117,11 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
     /// How far everything is published.
     pub(super) fn committed(&self) -> &Progress {
         self.writer.committed()
+    }
+
+    /// Whether everything that the slot repeats has arrived and matched the stored progress.
+    pub(super) fn is_verified(&self) -> bool {
+        self.reader.is_verified()
     }
 
     /// Whether the broker acknowledged anything: the way from end to end works.
@@ -134,12 +146,18 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
         let mut status = tokio::time::interval(STATUS_INTERVAL);
         status.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut cancelled = std::pin::pin!(cancelled.cancelled());
+        let handle = self.via.config.status.stream();
         loop {
-            let ready_at = self.writer.commit_at();
+            let (ready_at, may_pause) = (self.writer.commit_at(), self.may_pause());
             let step = tokio::select! {
                 biased;
                 () = &mut cancelled => Err(Ended::Cancelled),
                 settled = self.writer.next_settled(), if self.writer.has_in_flight() => self.all_settled(settled),
+                Some(request) = handle.next_pause(), if may_pause => tokio::select! {
+                    biased;
+                    paused = self.pause(request) => paused,
+                    () = &mut cancelled => self.tear(),
+                },
                 // Before the reader, which a busy stream keeps ready.
                 wakeup = next_wakeup(self.changes.as_deref_mut()), if self.writer.has_room() => tokio::select! {
                     biased;
@@ -169,6 +187,22 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
         }
     }
 
+    fn may_pause(&self) -> bool {
+        self.via.config.delivery == Delivery::AtLeastOnce && self.reader.transaction().is_none()
+    }
+
+    /// Sends nothing during a backup's cut. At-least-once delivery has committed at the last transaction's end.
+    async fn pause(&mut self, PauseRequest { mut paused, resume }: PauseRequest) -> Result<(), Ended> {
+        tokio::select! {
+            settled = self.settle_in_flight() => settled?,
+            () = paused.closed() => return Ok(()),
+        }
+        if paused.send(self.writer.committed().clone()).is_ok() {
+            let _ = tokio::time::timeout(PAUSE_TIMEOUT, resume).await;
+        }
+        Ok(())
+    }
+
     /// Cancelled while records were being handed over: which of them were is not known, so none of what is not
     /// committed may be any more.
     fn tear(&mut self) -> Result<(), Ended> {
@@ -186,7 +220,8 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
         for _ in 0..EVENTS_AT_ONCE {
             let Some(event) = next else { break };
             self.handle(event.map_err(Ended::Session)?).await?;
-            next = if self.writer.has_room() { self.reader.next_now() } else { None };
+            let must_pause = self.may_pause() && self.via.config.status.stream().is_pause_requested();
+            next = if self.writer.has_room() && !must_pause { self.reader.next_now() } else { None };
         }
         if let Some(event) = next {
             self.handle(event.map_err(Ended::Session)?).await?;

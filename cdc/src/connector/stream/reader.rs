@@ -56,13 +56,21 @@ pub(super) struct Reader<S> {
 }
 
 impl<S: ReplicationSession> Reader<S> {
-    /// Starts reading after `published`. `slot` is the slot's confirmed position.
-    pub(super) fn start(mut session: S, slot: Lsn, published: &Progress, published_to: Option<StreamPlace>) -> Self {
+    /// Starts reading after `published`.
+    pub(super) fn start(
+        mut session: S,
+        overlap: Option<Overlap>,
+        published: &Progress,
+        published_to: Option<StreamPlace>,
+    ) -> Self {
         session.resume_at(published);
-        let overlap = Overlap::of(published, slot);
         let mut reader = Reader { session, transaction: None, overlap, published_to, committed: Lsn::ZERO };
         reader.confirm(published.end_lsn);
         reader
+    }
+
+    pub(super) fn is_verified(&self) -> bool {
+        self.overlap.is_none()
     }
 
     pub(super) fn into_session(self) -> S {
@@ -117,6 +125,9 @@ impl<S: ReplicationSession> Reader<S> {
     }
 
     pub(super) fn begin_transaction(&mut self, commit_lsn: Lsn, commit_time_micros: i64, id: u32) {
+        if let Some(overlap) = &mut self.overlap {
+            overlap.begin(commit_lsn, commit_time_micros);
+        }
         self.transaction = Some(OpenTransaction { commit_lsn, commit_time_micros, id, rows: Arc::default() });
     }
 

@@ -48,7 +48,7 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
     pub(super) async fn message(&mut self, message: Message) -> Result<(), Ended> {
         match message {
             Message::Begin { commit_lsn, commit_time_micros, transaction_id } => {
-                self.writer.begin_transaction();
+                self.writer.begin_transaction(commit_lsn, commit_time_micros);
                 self.reader.begin_transaction(commit_lsn, commit_time_micros, transaction_id);
             }
             Message::Commit { commit_lsn, end_lsn, commit_time_micros } => {

@@ -52,6 +52,10 @@ pub(super) struct Writer<'a, P: Publisher> {
     last_change: Option<ChangeId>,
     /// The position of a change or chunk that is partly sent, and that the unit's progress does not cover yet.
     open_change: Option<(Lsn, u64)>,
+    /// The commit LSN and commit time of the latest transaction.
+    transaction: Option<(Lsn, i64)>,
+    /// The commit time of the row that the unit's progress ends at.
+    commit_time_micros: Option<i64>,
 }
 
 impl<'a, P: Publisher> Writer<'a, P> {
@@ -68,6 +72,8 @@ impl<'a, P: Publisher> Writer<'a, P> {
         refusals.begin_session();
         Writer {
             via,
+            transaction: None,
+            commit_time_micros: publisher.commit_time().filter(|_| published.commit_lsn > Lsn::ZERO),
             publisher,
             liveness: Liveness::new(broker),
             known_topics: BTreeSet::new(),
@@ -134,12 +140,18 @@ impl<'a, P: Publisher> Writer<'a, P> {
         self.unit.set_snapshot(snapshot);
     }
 
+    /// Makes sure that the progress is committed, even if the source is idle.
+    pub(super) fn require_commit(&mut self) {
+        self.unit.add_bytes(0);
+    }
+
     /// Called periodically. Logs a warning if the broker has stopped acknowledging.
     pub(super) fn check_liveness(&mut self) {
         self.liveness.check(!self.in_flight.is_empty());
     }
 
-    pub(super) fn begin_transaction(&mut self) {
+    pub(super) fn begin_transaction(&mut self, commit_lsn: Lsn, commit_time_micros: i64) {
+        self.transaction = Some((commit_lsn, commit_time_micros));
         self.unit.begin_transaction();
     }
 
@@ -202,6 +214,7 @@ impl<'a, P: Publisher> Writer<'a, P> {
         let span = transaction.and_then(|open| relay.start(&mut event, &position, commit_time_micros, open.rows()));
         let (row, bytes) = ((position.commit_lsn, position.ordinal), event.size());
         self.send(event, &position, span).await?;
+        self.note_commit_time(&position);
         self.unit.add_row(row, position.id, bytes);
         if self.unit.should_split(row.1, self.in_flight.commits()) {
             self.commit().await?;
@@ -230,6 +243,7 @@ impl<'a, P: Publisher> Writer<'a, P> {
     /// Moves the progress past a change or message, whose records have all been sent if it has any. Commits if its
     /// transaction has to be split here.
     pub(super) async fn end_change(&mut self, position: &RowPosition, id: Option<ChangeId>) -> Result<(), Ended> {
+        self.note_commit_time(position);
         self.unit.advance((position.commit_lsn, position.ordinal), None);
         (self.last_change, self.open_change) = (id, None);
         if self.unit.should_split(position.ordinal, self.in_flight.commits()) {
@@ -343,6 +357,7 @@ impl<'a, P: Publisher> Writer<'a, P> {
     pub(super) fn skip(&mut self, position: RowPosition, reason: &(dyn Error + Send + Sync)) {
         log_skipped(&position, reason);
         self.unit.count_skipped();
+        self.note_commit_time(&position);
         self.unit.add_row((position.commit_lsn, position.ordinal), position.id, 0);
     }
 
@@ -359,6 +374,7 @@ impl<'a, P: Publisher> Writer<'a, P> {
         }
         let reached = self.unit.take(Instant::now());
         let sent = self.sending.as_mut().and_then(Sending::take);
+        self.publisher.set_commit_time(self.commit_time_micros);
         let outcome = self.liveness.warn_if_slow(self.publisher.commit(&reached.progress)).await;
         self.in_flight.push_commit(outcome.map_err(not_committed)?, Committing { reached, sent });
         self.unit.set_limit(self.publisher.commit_bytes_max());
@@ -441,6 +457,11 @@ impl<'a, P: Publisher> Writer<'a, P> {
     pub(super) fn search_refused(&mut self) {
         let Progress { commit_lsn, ordinal, .. } = *self.unit.progress();
         self.refusals.search(self.open_change.unwrap_or((commit_lsn, ordinal)));
+    }
+
+    /// Called when the progress moves to `row`. A message that is not transactional has no commit time.
+    fn note_commit_time(&mut self, row: &RowPosition) {
+        self.commit_time_micros = self.transaction.filter(|(lsn, _)| *lsn == row.commit_lsn).map(|(_, time)| time);
     }
 
     /// What follows from a record that was sent and not stored.

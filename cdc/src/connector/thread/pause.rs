@@ -18,7 +18,7 @@ use crate::config::{ConnectorConfig, SourceMode};
 use crate::connector::error::ConnectorError;
 use crate::postgres::{Control, ControlError, Lsn};
 use crate::preflight::slot_state;
-use crate::status::State;
+use crate::status::{StartStage, State};
 
 const DELAY_MIN: Duration = Duration::from_secs(1);
 const DELAY_MAX: Duration = Duration::from_secs(30);
@@ -148,9 +148,8 @@ pub(super) async fn refresh_slot_status(config: &ConnectorConfig) {
 /// one would skip rows silently.
 pub(super) fn revoke_used_permissions(config: &mut ConnectorConfig) {
     let seen = config.status.snapshot();
-    if seen.sessions > 0 {
-        (config.adopt_slot, config.accept_timeline) = (false, false);
-    }
+    config.adopt_slot &= seen.sessions == 0;
+    config.accept_timeline &= config.status.start_stage() == StartStage::Unverified;
     // Once the slot has existed, a new one would hide the rows that were lost with it.
     if seen.sessions > 0 || seen.confirmed_lsn > Lsn::ZERO {
         config.auto_init = false;

@@ -13,7 +13,7 @@ use super::pause::{refresh_slot_status, revoke_used_permissions};
 use crate::config::ConnectorConfig;
 use crate::connector::error::ConnectorError;
 use crate::schedule;
-use crate::status::State;
+use crate::status::{StartStage, State};
 
 /// The interval at which a suspended connector updates its lag and WAL metrics.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
@@ -55,7 +55,7 @@ async fn run_unless_suspended(mut config: ConnectorConfig, cancelled: Cancellati
         let permissions = (config.adopt_slot, config.accept_timeline);
         revoke_used_permissions(&mut config);
         // Until something is committed, the start that these allowed has left no progress to continue from.
-        if status.snapshot().commits == 0 {
+        if status.start_stage() < StartStage::Committed {
             (config.adopt_slot, config.accept_timeline) = permissions;
         }
     }

@@ -9,6 +9,9 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use pillion_client::TransactionError;
 
+/// The record's value, and the commit time in its header.
+type Record = (Bytes, Option<i64>);
+
 /// Clones share it, so that it outlives a publisher.
 #[derive(Clone, Default)]
 pub(super) struct LastCommit(Arc<Mutex<State>>);
@@ -16,7 +19,7 @@ pub(super) struct LastCommit(Arc<Mutex<State>>);
 #[derive(Default)]
 struct State {
     topic: String,
-    record: Option<Bytes>,
+    record: Option<Record>,
     /// The number of later commits whose outcome is not known.
     pending: usize,
 }
@@ -24,22 +27,22 @@ struct State {
 /// A commit whose outcome is awaited. Outcomes are settled in order.
 pub(crate) struct PendingCommit {
     last: LastCommit,
-    record: Bytes,
+    record: Record,
 }
 
 impl LastCommit {
     /// Starts over from the record that a new publisher has read.
-    pub(super) fn reset(&self, topic: &str, record: Option<Bytes>) {
+    pub(super) fn reset(&self, topic: &str, record: Option<Record>) {
         *self.0.lock() = State { topic: topic.to_owned(), record, pending: 0 };
     }
 
-    pub(super) fn begin(&self, record: Bytes) -> PendingCommit {
+    pub(super) fn begin(&self, record: Record) -> PendingCommit {
         self.0.lock().pending += 1;
         PendingCommit { last: self.clone(), record }
     }
 
     /// The record that is certainly the last one committed to `topic`.
-    pub(super) fn certain(&self, topic: &str) -> Option<Bytes> {
+    pub(super) fn certain(&self, topic: &str) -> Option<Record> {
         let state = self.0.lock();
         state.record.clone().filter(|_| state.topic == topic && state.pending == 0)
     }

@@ -2,6 +2,7 @@
 //! they amount to (exactly once), or idempotently (at least once).
 
 mod commit_limit;
+mod epoch;
 mod errors;
 pub(crate) mod inspection;
 mod last_commit;
@@ -45,6 +46,8 @@ pub(crate) struct KafkaCluster {
     partition_counts: Arc<Mutex<PartitionCounts>>,
     commit_limit: Arc<Mutex<CommitLimit>>,
     last_commit: LastCommit,
+    /// The partition that has rejected the last publisher's epoch.
+    rejecting_partition: Mutex<Option<(String, i32)>>,
 }
 
 /// A client with its producer.
@@ -78,6 +81,7 @@ impl KafkaCluster {
             partition_counts: Arc::default(),
             commit_limit,
             last_commit: LastCommit::default(),
+            rejecting_partition: Mutex::default(),
         }
     }
 
@@ -164,6 +168,10 @@ impl Cluster for KafkaCluster {
         Ok(KafkaPublisher { client, topics, producer })
     }
 
+    fn note_failure(&self, error: &PublishError) {
+        *self.rejecting_partition.lock() = epoch::rejecting_partition(error);
+    }
+
     async fn stored_progress(&self, source: &SourceName) -> Result<Option<Progress>, PublishError> {
         let reading = async {
             let client = self.client().await.map_err(of_client)?;
@@ -184,6 +192,19 @@ impl Publisher for KafkaPublisher {
         match &self.producer {
             KafkaProducer::Idempotent(_) => None,
             KafkaProducer::Transactional(transactions) => transactions.progress(),
+        }
+    }
+
+    fn commit_time(&self) -> Option<i64> {
+        match &self.producer {
+            KafkaProducer::Idempotent(_) => None,
+            KafkaProducer::Transactional(transactions) => transactions.commit_time,
+        }
+    }
+
+    fn set_commit_time(&mut self, micros: Option<i64>) {
+        if let KafkaProducer::Transactional(transactions) = &mut self.producer {
+            transactions.commit_time = micros;
         }
     }
 

@@ -14,6 +14,7 @@ use pillion_trace_context::causes;
 
 use super::KafkaCluster;
 use super::commit_limit::{CommitLimit, CommitTimer};
+use super::epoch::take_id;
 use super::errors::{of_produce, of_transaction};
 use super::last_commit::{LastCommit, PendingCommit};
 use super::progress_topic::{self, Stored};
@@ -25,6 +26,8 @@ use crate::publish::{Asked, PublishError};
 /// buffer, so that the cluster has something to do while the next are read.
 const GATHERED_MAX: usize = 512;
 const GATHERED_BYTES_MAX: usize = 256 * 1024;
+/// The header of a progress record that has its last row's commit time, in decimal. Earlier releases ignore it.
+const COMMIT_TIME_HEADER: &str = "commit-time";
 
 /// A producer of transactions, and the one being filled.
 pub(super) struct Transactions {
@@ -42,6 +45,8 @@ pub(super) struct Transactions {
     progress: Option<Progress>,
     /// [`Publisher::other_system`](crate::publish::Publisher::other_system).
     pub(super) other_system: Option<String>,
+    /// [`Publisher::commit_time`](crate::publish::Publisher::commit_time).
+    pub(super) commit_time: Option<i64>,
 }
 
 impl Transactions {
@@ -55,17 +60,16 @@ impl Transactions {
         topics: &Topics,
         source: &SourceName,
     ) -> Result<Transactions, PublishError> {
-        // The id does not depend on the topic's prefix, so a connector that still runs with the old one is fenced too.
-        let config = cluster.transactional_config(source.transactional_id());
-        let producer = client.transactional_producer(config).await.map_err(of_transaction)?;
+        let producer = take_id(cluster, client, source).await?;
         let topic = cluster.config.kafka.progress_topic(source);
         topics.ensure_progress(&topic).await?;
         let key = Bytes::copy_from_slice(source.slot.as_bytes());
         let mut stored = progress_topic::find(client, source, &topic, true).await?;
-        if let Some(record) = cluster.last_commit.certain(&topic).filter(|_| stored.is_none())
+        if let Some((value, commit_time)) = cluster.last_commit.certain(&topic).filter(|_| stored.is_none())
             && topics.has_survivor(&topic).await?
         {
-            let record = progress_record(topic.as_str().into(), &key, record, topics.progress_headers());
+            let headers = with_commit_time(topics.progress_headers(), commit_time);
+            let record = progress_record(topic.as_str().into(), &key, value, headers);
             commit_alone(&producer, vec![record]).await?;
             tracing::warn!(topic, "the progress record was deleted; restored it from memory");
             stored = progress_topic::find(client, source, &topic, true).await?;
@@ -74,7 +78,8 @@ impl Transactions {
             move_progress(&producer, stored, &topic, &key).await?;
         }
         let (progress, headers) = stored.map(|stored| (stored.progress, stored.headers)).unzip();
-        cluster.last_commit.reset(&topic, progress.as_ref().map(progress::encode));
+        let commit_time = headers.as_deref().and_then(commit_time_of);
+        cluster.last_commit.reset(&topic, progress.as_ref().map(|progress| (progress::encode(progress), commit_time)));
         topics.resume(&headers.unwrap_or_default());
         let other_system = if progress.is_none() { topics.other_system(source).await? } else { None };
         Ok(Transactions {
@@ -90,6 +95,7 @@ impl Transactions {
             key,
             progress,
             other_system,
+            commit_time,
         })
     }
 
@@ -165,14 +171,14 @@ impl Transactions {
         progress: &Progress,
         headers: Vec<Header>,
     ) -> Result<(TransactionOutcome, PendingCommit), PublishError> {
-        let value = progress::encode(progress);
+        let (value, headers) = (progress::encode(progress), with_commit_time(headers, self.commit_time));
         let record = progress_record(self.topic.clone(), &self.key, value.clone(), headers);
         self.gathered.push((record, None));
         self.flush().await?;
         self.commit_bytes_max();
         self.timer.commit(Instant::now());
         match self.open.take() {
-            Some(transaction) => Ok((transaction.commit(), self.last_commit.begin(value))),
+            Some(transaction) => Ok((transaction.commit(), self.last_commit.begin((value, self.commit_time)))),
             None => unreachable!("it was opened above"),
         }
     }
@@ -217,6 +223,16 @@ impl Drop for Transactions {
             );
         }
     }
+}
+
+fn with_commit_time(mut headers: Vec<Header>, micros: Option<i64>) -> Vec<Header> {
+    headers.extend(micros.map(|time| Header { key: COMMIT_TIME_HEADER.into(), value: Some(time.to_string().into()) }));
+    headers
+}
+
+fn commit_time_of(headers: &[Header]) -> Option<i64> {
+    let header = headers.iter().find(|header| &*header.key == COMMIT_TIME_HEADER)?;
+    str::from_utf8(header.value.as_deref()?).ok()?.parse().ok()
 }
 
 fn progress_record(topic: Arc<str>, key: &Bytes, value: Bytes, headers: Vec<Header>) -> ProducerRecord {

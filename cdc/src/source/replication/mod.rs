@@ -18,6 +18,7 @@ use crate::postgres::walsender::{Decoding, WalStream, Walsender};
 use crate::postgres::{Charset, Control, ControlError, Leadership, Lsn, ServerIdentity, SlotPosition};
 use crate::preflight::{self, Check, CheckFailure};
 use crate::setup;
+use crate::status::SlotSession;
 pub(crate) use session::PostgresSession;
 use table_watch::TableWatch;
 pub(crate) use table_watch::not_ready;
@@ -71,6 +72,11 @@ impl ReplicationSource for PostgresSource {
         let _ = monitor.check().await;
         self.has_opened = true;
         self.config.status.set_confirmed(slot.confirmed);
+        self.config.status.stream().set_session(SlotSession {
+            url: url.clone(),
+            server: identity.clone(),
+            walsender_pid,
+        });
         let session = PostgresSession::new(stream, Watchdog::start(monitor), url, slot.confirmed, has_message_lock);
         Ok((ServerIdentity { slot, flush_lsn, ..identity }, session))
     }

@@ -171,7 +171,7 @@ impl<'a> ChangeHandler<'a> {
     ) -> Result<(), Ended> {
         match message {
             Message::Begin { commit_lsn, commit_time_micros, transaction_id } => {
-                writer.begin_transaction();
+                writer.begin_transaction(commit_lsn, commit_time_micros);
                 reader.begin_transaction(commit_lsn, commit_time_micros, transaction_id);
                 let (begin_lsn, previous) = (reader.session().row_lsn(), self.previous_commit);
                 self.transaction = (!reader.is_transaction_published(commit_lsn, writer.sent()))

@@ -1,0 +1,144 @@
+//! Names, creates, lists and drops the copies of a slot.
+
+use std::time::Duration;
+
+use md5::{Digest, Md5};
+use serde::{Deserialize, Serialize};
+
+use super::error::{SlotCopyError, within};
+use crate::config::{ConnectorConfig, SourceMode};
+use crate::postgres::{Control, ControlError};
+use crate::preflight::{SlotState, slot_state};
+use crate::status::{SlotSession, State};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// The part of PostgreSQL's 63 bytes that `_backup_`, a history and the largest number leave for the slot's name.
+const SLOT_BYTES_MAX: usize = 26;
+
+/// A copy, as a backup's manifest stores it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SlotCopy {
+    /// The connector's slot.
+    pub slot: String,
+    /// The copy's name.
+    pub name: String,
+    pub(super) system_id: String,
+    pub(super) timeline: u32,
+    /// The copy's confirmed position, which never changes. It distinguishes the copies of cloned servers.
+    pub(super) lsn: u64,
+    /// The backup has everything that was committed on `timeline` before this position.
+    pub(super) published_lsn: u64,
+    /// Whether the slot is a failover slot, which a copy never is.
+    pub(super) failover: bool,
+}
+
+/// A copy that exists in the database.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RetainedCopy {
+    /// The copy's name.
+    pub name: String,
+    /// The history of its backup.
+    pub history: String,
+    /// The number of its backup.
+    pub number: u64,
+    /// The WAL that it retains, including what the connector's slot retains too. It is 0 for a lost copy.
+    pub retained_bytes: u64,
+    /// Whether PostgreSQL has invalidated it.
+    pub is_lost: bool,
+}
+
+/// Whether the connector reads from a slot, which a polling one does not.
+pub fn uses_slot(config: &ConnectorConfig) -> bool {
+    config.source_options.mode != SourceMode::Polling
+}
+
+/// Whether this process has taken the slot and is publishing from it.
+pub fn is_streaming(config: &ConnectorConfig) -> bool {
+    session(config).is_some()
+}
+
+/// Copies the slot for backup `number` of `history` (8 hexadecimal digits), and replaces a copy of that name.
+///
+/// # Errors
+/// This process does not stream from the slot, or PostgreSQL fails. After a timeout, the copy may exist.
+pub async fn copy_slot(config: &ConnectorConfig, history: &str, number: u64) -> Result<SlotCopy, SlotCopyError> {
+    let (slot, name) = (config.slot.clone(), format!("{}{history}_{number}", prefix(&config.slot)));
+    within(TIMEOUT, async {
+        let (control, session, state) = connect_as_holder(config).await?;
+        drop_if_exists(&control, &slot, &name).await?;
+        let copy = "select (lsn - '0/0')::int8 from pg_copy_logical_replication_slot($1::name, $2::name, false)";
+        let lsn = control.client().query_one(copy, &[&slot, &name]).await?.try_get::<_, i64>(0)?.cast_unsigned();
+        let (system_id, timeline) = (session.server.system_id, session.server.timeline);
+        Ok(SlotCopy { slot, name, system_id, timeline, lsn, published_lsn: lsn, failover: state.is_failover })
+    })
+    .await
+}
+
+/// The slot's copies in all histories, ordered by history and number.
+///
+/// # Errors
+/// PostgreSQL fails.
+pub async fn list_copies(config: &ConnectorConfig) -> Result<Vec<RetainedCopy>, SlotCopyError> {
+    let url = session(config).map_or_else(|| config.postgres.clone(), |session| session.url);
+    within(TIMEOUT, async { Ok(read(&Control::connect(&url).await?, &config.slot).await?) }).await
+}
+
+/// Drops a copy if it exists.
+///
+/// # Errors
+/// This process does not stream from the slot, `name` is not a copy's, or PostgreSQL fails.
+pub async fn drop_copy(config: &ConnectorConfig, name: &str) -> Result<(), SlotCopyError> {
+    within(TIMEOUT, async { drop_if_exists(&connect_as_holder(config).await?.0, &config.slot, name).await }).await
+}
+
+pub(crate) async fn read(control: &Control, slot: &str) -> Result<Vec<RetainedCopy>, ControlError> {
+    let query = "select slot_name::text from pg_replication_slots where database = current_database()";
+    let (server_lsn, mut copies) = (control.server_lsn().await?, Vec::new());
+    for row in control.client().query(query, &[]).await? {
+        let name: String = row.try_get(0)?;
+        let Some((history, number)) = parse(slot, &name) else { continue };
+        let Some(state) = slot_state(control, &name).await? else { continue };
+        let is_lost = state.is_lost();
+        let retained_bytes = state.restart.filter(|_| !is_lost).map_or(0, |restart| server_lsn.bytes_since(restart));
+        copies.push(RetainedCopy { history: history.to_owned(), name, number, retained_bytes, is_lost });
+    }
+    copies.sort_by(|one, other| (&one.history, one.number).cmp(&(&other.history, other.number)));
+    Ok(copies)
+}
+
+/// The history and the number in `name`, if it names a copy of `slot`.
+pub(super) fn parse<'a>(slot: &str, name: &'a str) -> Option<(&'a str, u64)> {
+    let (history, number) = name.strip_prefix(&prefix(slot))?.split_once('_')?;
+    let is_history = history.len() == 8 && history.bytes().all(|byte| byte.is_ascii_hexdigit());
+    is_history.then_some((history, number.parse().ok()?))
+}
+
+fn prefix(slot: &str) -> String {
+    if slot.len() <= SLOT_BYTES_MAX {
+        return format!("{slot}_backup_");
+    }
+    let hash = Md5::digest(slot);
+    format!("{slot:.17}_{:08x}_backup_", u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]))
+}
+
+fn session(config: &ConnectorConfig) -> Option<SlotSession> {
+    config.status.stream().session().filter(|_| config.status.attempt_state() == State::Streaming)
+}
+
+/// The status may be seconds out of date, and an address may lead to several servers, so the server has to confirm.
+async fn connect_as_holder(config: &ConnectorConfig) -> Result<(Control, SlotSession, SlotState), SlotCopyError> {
+    let not_streaming = || SlotCopyError::NotStreaming(config.slot.clone());
+    let session = session(config).ok_or_else(not_streaming)?;
+    let control = Control::connect(&session.url).await?;
+    let state = slot_state(&control, &config.slot).await?;
+    let state = state.filter(|state| state.active_pid == Some(session.walsender_pid)).ok_or_else(not_streaming)?;
+    Ok((control, session, state))
+}
+
+async fn drop_if_exists(control: &Control, slot: &str, name: &str) -> Result<(), SlotCopyError> {
+    parse(slot, name).ok_or_else(|| SlotCopyError::NotACopy(name.to_owned()))?;
+    let statement = "select pg_drop_replication_slot(slot_name) from pg_replication_slots
+        where slot_name = $1 and database = current_database()";
+    control.client().execute(statement, &[&name]).await?;
+    Ok(())
+}

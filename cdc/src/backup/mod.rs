@@ -1,0 +1,15 @@
+//! Copies of a connector's replication slot, which retain the WAL since a backup of the broker.
+//!
+//! A copy is created before the backup's cut. The slot is never confirmed past what the broker has stored, so the copy
+//! has everything that the backup lacks. Only the process that streams from the slot creates and drops copies.
+
+mod copies;
+mod error;
+mod pause;
+mod rewind;
+
+pub(crate) use copies::read as read_copies;
+pub use copies::{RetainedCopy, SlotCopy, copy_slot, drop_copy, is_streaming, list_copies, uses_slot};
+pub use error::SlotCopyError;
+pub use pause::{Pause, pause};
+pub use rewind::{Rewind, rewind_slot};

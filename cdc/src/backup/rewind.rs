@@ -1,0 +1,194 @@
+//! Takes a slot back to a restored backup, by recreating it from the backup's copy.
+//!
+//! The copy is never changed, and each step is decided by the slot's current state, so a rewind can be repeated.
+
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use pillion_trace_context::causes;
+
+use super::copies::{self, SlotCopy, uses_slot};
+use super::error::{SlotCopyError, within};
+use crate::config::{ConnectorConfig, Delivery};
+use crate::postgres::quoting::literal;
+use crate::postgres::{Control, Lsn, NO_TRANSACTION_TIMEOUT, ServerIdentity, server};
+use crate::preflight::{self, SlotState, slot_state};
+use crate::progress::{Progress, RESTORE_GUIDE, SourceName, repair_advice};
+use crate::publish::{Cluster, KafkaCluster, Publisher};
+use crate::setup;
+use crate::source::Resume;
+
+/// Advancing a slot reads the WAL up to the new position.
+const TIMEOUT: Duration = Duration::from_secs(600);
+/// A walsender outlives its client by a moment.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The outcome of [`rewind_slot`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Rewind {
+    /// The connector will publish everything that the backup lacks.
+    Complete,
+    /// Events may be missing. The text names them and gives the repair.
+    Gap(String),
+}
+
+/// Rewinds the slot of a connector that has not started yet. `copies` are those of the restored backup's manifest.
+///
+/// # Errors
+/// The slot is active, the URL leads to another server, or PostgreSQL or the broker fails.
+pub async fn rewind_slot(config: &ConnectorConfig, copies: &[SlotCopy]) -> Result<Rewind, SlotCopyError> {
+    if !uses_slot(config) {
+        return Ok(Rewind::Gap(pruning_notice(config, "polls the outbox")));
+    }
+    match within(TIMEOUT, rewind(config, copies).boxed()).await {
+        Err(SlotCopyError::OtherServer { reason, .. }) if config.adopt_slot || config.accept_timeline => {
+            Ok(gap(config, &reason))
+        }
+        outcome => outcome,
+    }
+}
+
+async fn rewind(config: &ConnectorConfig, copies: &[SlotCopy]) -> Result<Rewind, SlotCopyError> {
+    let control = Control::connect(&config.postgres).await?;
+    let slot = inactive_slot(&control, &config.slot).await?;
+    let connected = server::connect(control.url(), &config.slot).await;
+    let server = connected.map_err(|error| SlotCopyError::Postgres(causes::text(&error)))?.0;
+    let progress = restored_progress(config, &server).await?;
+    let (own, foreign): (Vec<_>, Vec<_>) = copies
+        .iter()
+        .filter(|copy| copy.slot == config.slot && copies::parse(&config.slot, &copy.name).is_some())
+        .partition(|copy| copy.system_id == server.system_id);
+    let copy = find_copy(&control, &own).await?;
+    let other_server = |reason| SlotCopyError::OtherServer { slot: config.slot.clone(), reason };
+    if let Some(other) = foreign.first().filter(|_| own.is_empty() && progress.is_none()) {
+        let (was, is) = (&other.system_id, &server.system_id);
+        return Err(other_server(format!("the backup is of database system {was}, but the server is system {is}")));
+    }
+    if let Some(reason) = wrong_address(&control, slot.as_ref().or(copy.as_ref().map(|(_, state)| state))).await? {
+        return Err(other_server(reason));
+    }
+    let published = match (config.delivery, &progress, &copy) {
+        (Delivery::AtLeastOnce, _, Some((copy, _))) => Some(published_at_cut(copy, &server)),
+        (Delivery::AtLeastOnce, _, None) => own.iter().map(|copy| published_at_cut(copy, &server)).min(),
+        (Delivery::ExactlyOnce, Some(progress), _) => Some(progress.slot_limit()),
+        (Delivery::ExactlyOnce, None, _) => preflight::slot_made_at(&control, &config.source()).await?,
+    };
+    let mut position = slot.filter(|slot| !slot.is_lost()).map(|slot| slot.confirmed_flush);
+    let is_covered = |position: Option<Lsn>| position.is_some() && position <= published;
+    if let Some((copy, _)) = copy.as_ref().filter(|(_, state)| !state.is_lost()) {
+        if !is_covered(position) {
+            recreate(&control, copy).await?;
+            position = Some(Lsn::new(copy.lsn));
+        }
+        if config.delivery == Delivery::AtLeastOnce {
+            advance(&control, &config.slot, published_at_cut(copy, &server)).await?;
+        }
+        if copy.failover {
+            setup::enable_failover(control.url(), &config.slot).await?;
+        }
+    }
+    if is_covered(position) && progress.is_some_and(|progress| progress.is_read_from_table()) {
+        tracing::warn!("{}", pruning_notice(config, "was in its initial snapshot"));
+    }
+    Ok(match copy {
+        _ if is_covered(position) => Rewind::Complete,
+        None if own.is_empty() => gap(config, "the backup has no copy of it"),
+        None => gap(config, "the backup's copy of it is not on this server; only the newest backup's copy is kept"),
+        Some((copy, state)) if state.is_lost() => gap(config, &format!("its copy {} is invalidated", copy.name)),
+        Some(_) => gap(config, "the backup was taken before the connector had stored its start position"),
+    })
+}
+
+async fn inactive_slot(control: &Control, slot: &str) -> Result<Option<SlotState>, SlotCopyError> {
+    let _ = tokio::time::timeout(RELEASE_TIMEOUT, preflight::until_slot_is_free(control, slot)).await;
+    match preflight::holder(control.client(), slot).await? {
+        Some(holder) => Err(SlotCopyError::Active { slot: slot.to_owned(), holder }),
+        None => Ok(slot_state(control, slot).await?),
+    }
+}
+
+/// Takes the transactional id as a start does, which completes a commit that the cut has interrupted.
+async fn restored_progress(
+    config: &ConnectorConfig,
+    server: &ServerIdentity,
+) -> Result<Option<Progress>, SlotCopyError> {
+    if config.delivery == Delivery::AtLeastOnce {
+        return Ok(None);
+    }
+    let source = SourceName { system_id: server.system_id.clone(), slot: config.slot.clone() };
+    let connected = KafkaCluster::new(config).connect(&source).await;
+    let publisher = connected.map_err(|error| SlotCopyError::Broker(causes::text(&error)))?;
+    let progress = publisher.progress().cloned();
+    publisher.close().await;
+    Ok(progress)
+}
+
+/// The entry whose copy this server has. If clones cannot be told apart, the earliest position skips nothing.
+async fn find_copy<'a>(
+    control: &Control,
+    entries: &[&'a SlotCopy],
+) -> Result<Option<(&'a SlotCopy, SlotState)>, SlotCopyError> {
+    let mut found = Vec::new();
+    for copy in entries {
+        let state = slot_state(control, &copy.name).await?;
+        found.extend(state.filter(|state| state.confirmed_flush.as_u64() == copy.lsn).map(|state| (*copy, state)));
+    }
+    Ok(found.into_iter().min_by_key(|(copy, _)| copy.published_lsn))
+}
+
+/// The reason for which `slot`, which is the connector's or else its copy, cannot be read through this connection.
+async fn wrong_address(control: &Control, slot: Option<&SlotState>) -> Result<Option<String>, SlotCopyError> {
+    let row = control.client().query_one("select current_database()::text, pg_is_in_recovery()", &[]).await?;
+    let (database, is_standby): (String, bool) = (row.try_get(0)?, row.try_get(1)?);
+    if is_standby && slot.is_none_or(|slot| slot.is_synced) {
+        return Ok(Some("the server is a standby that has no such slot of its own".to_owned()));
+    }
+    let is_foreign = slot.is_some_and(|slot| slot.database != database || slot.plugin != "pgoutput");
+    Ok(is_foreign.then(|| format!("it is not a pgoutput slot of database {database}")))
+}
+
+fn published_at_cut(copy: &SlotCopy, server: &ServerIdentity) -> Lsn {
+    let (system_id, confirmed) = (copy.system_id.clone(), Lsn::new(copy.published_lsn));
+    Resume { system_id, timeline: copy.timeline, confirmed }.position(server).max(Lsn::new(copy.lsn))
+}
+
+/// PostgreSQL refuses to drop a slot that has become active meanwhile.
+async fn recreate(control: &Control, copy: &SlotCopy) -> Result<(), SlotCopyError> {
+    let (slot, name) = (literal(&copy.slot), literal(&copy.name));
+    let statements = format!(
+        "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = {slot};
+         SELECT pg_copy_logical_replication_slot({name}, {slot}, false)"
+    );
+    Ok(control.client().batch_execute(&statements).await?)
+}
+
+async fn advance(control: &Control, slot: &str, lsn: Lsn) -> Result<(), SlotCopyError> {
+    let statements = format!(
+        "{NO_TRANSACTION_TIMEOUT} SET LOCAL statement_timeout = {};
+         SELECT pg_replication_slot_advance(slot_name, '{lsn}') FROM pg_replication_slots
+         WHERE slot_name = {} AND confirmed_flush_lsn < '{lsn}'",
+        TIMEOUT.as_millis(),
+        literal(slot)
+    );
+    Ok(control.client().batch_execute(&statements).await?)
+}
+
+fn gap(config: &ConnectorConfig, cause: &str) -> Rewind {
+    let repair = repair_advice(config.capture.is_enabled());
+    let start = match config.delivery {
+        Delivery::ExactlyOnce if !config.adopt_slot => "Start once with --adopt-slot, then",
+        _ => "Once the connector is running,",
+    };
+    Rewind::Gap(format!(
+        "slot {} cannot be rewound to the backup because {cause}. The topics lack what was published after the backup. {start} {repair}. See {RESTORE_GUIDE}",
+        config.slot
+    ))
+}
+
+/// For rows that are read from the table, which no slot retains.
+fn pruning_notice(config: &ConnectorConfig, activity: &str) -> String {
+    format!(
+        "connector {} {activity}, so it reads the rows that the backup lacks from the table. Rows that were pruned or deleted since the backup cannot be recovered. Check the rest with `pillion outbox audit --repair`. See {RESTORE_GUIDE}",
+        config.slot
+    )
+}
