@@ -1,21 +1,33 @@
 //! `pillion dev`: `pillion run` on a PostgreSQL of its own.
 
-use std::io::Write;
+mod banner;
+mod connector;
+mod database;
+mod repair;
+mod subscription;
+
 use std::path::PathBuf;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use clap::Args;
-use pillion_cdc::OnFailure;
+use pillion_cdc::{ConnectorConfig, OnFailure, PostgresUrl, TableName};
 use pillion_console::TraceStore;
 use pillion_trace_context::telemetry::TelemetrySettings;
 
+use self::connector::DevConnector;
+use self::database::{Database, TableState};
+use self::repair::Repair;
+use self::subscription::DevSubscription;
 use super::flags::{BrokerFlags, CAPTURE_KINDS, ConfigurationFlags};
 use super::process::{self, Kind};
-use crate::config::{self, Layers, Parts};
+use crate::config::{self, Configuration, Layers, Parts, Subscription};
 use crate::embedded_postgres::{BinarySource, EmbeddedPostgres, EmbeddedPostgresOptions};
 use crate::sidecar::Sidecar;
 use crate::signals;
 use crate::trace_view::TraceView;
+
+const PARTS: Parts = Parts { broker: true, connector: true };
 
 /// Run the broker and the connector with an embedded PostgreSQL and a trace view, for local development
 #[derive(Debug, Args)]
@@ -27,7 +39,8 @@ Examples:
   pillion dev --capture tables --table 'public.*'   capture the tables that you create
 
 Without --data-dir, the data is temporary: its default applies only to `broker` and `run`.
-A connector with --capture tables is retried (on.failure=pause) until its tables exist.
+A connector that fails is retried (on.failure=pause), and a row that cannot be published becomes
+a dead letter unless you set on.error. You can drop and recreate tables and schemas while it runs.
 With an outbox, the table scheduled_events is ready, and the topics outbox.event.* are delivered
 into received_events unless you configure subscriptions.
 
@@ -49,6 +62,9 @@ pub(super) struct Arguments {
     /// Outbox table [default: public.outbox], or table to capture; can be repeated
     #[arg(long = "table", value_name = "[SCHEMA.]TABLE")]
     tables: Vec<String>,
+    /// Do not create received_events, nor the subscription that fills it
+    #[arg(long)]
+    no_subscription: bool,
     /// Port of the OTLP/HTTP trace receiver on 127.0.0.1 [default: a free port]
     #[arg(long, value_name = "PORT")]
     otlp_port: Option<u16>,
@@ -93,10 +109,9 @@ impl Arguments {
 
     async fn run(mut self, traces: Option<TraceStore>) -> Result<()> {
         let stop = signals::stop_on_signal()?;
-        let parts = Parts { broker: true, connector: true };
         let kept = self.broker.data_dir.take();
         // Settings are checked before PostgreSQL is started for them.
-        self.configuration.read(parts, |layers| self.add_to(layers, "postgresql://postgres@127.0.0.1/postgres"))?;
+        self.configuration.read(PARTS, |layers| self.add_to(layers, "postgresql://postgres@127.0.0.1/postgres"))?;
 
         let options = std::mem::take(&mut self.postgres).options(kept.as_ref().map(|kept| kept.join("postgres")));
         let mut postgres = tokio::select! {
@@ -108,39 +123,62 @@ impl Arguments {
         self.broker.data_dir = Some(base.join("broker"));
         let url = postgres.url("postgres");
         let served = async {
-            let mut configuration = self.configuration.read(parts, |layers| self.add_to(layers, &url))?;
-            // A new database has no tables yet, and the user can create them only while it runs.
-            let named = configuration.named_connectors.iter_mut().map(|named| &mut named.config);
-            for connector in named.chain(&mut configuration.connector).filter(|one| one.capture.is_enabled()) {
-                connector.on_failure = OnFailure::Pause;
-            }
-            let is_secured = configuration.broker.as_ref().is_some_and(|broker| {
-                let first = broker.listeners.first().and_then(|first| broker.security_protocol(&first.name));
-                first != Some(pillion_broker::SecurityProtocol::Plaintext)
-            });
-            let tables = configuration.connector.as_ref().filter(|connector| connector.capture.is_enabled());
-            let topic_prefix = tables.map(|connector| connector.capture.topic_prefix().to_owned());
-            let mut sidecar = Sidecar::start(configuration).await?;
+            let (mut sidecar, mut repair, is_secured) = self.start(&url).await?;
             if let Some(traces) = &traces {
                 sidecar.show_traces(traces);
             }
-            let table = self.tables.first().and_then(|list| list.split(',').next()).unwrap_or("outbox");
-            let example = example(&url, table, topic_prefix.as_deref());
-            let outcome = match sidecar
-                .announce()
-                .and_then(|()| print_addresses(&sidecar, &url, &example, traces.as_ref(), is_secured))
-            {
-                Ok(()) => tokio::select! {
-                    () = stop.cancelled() => Ok(()),
-                    ended = sidecar.ended() => ended,
-                    ended = postgres.ended() => ended,
-                },
-                Err(error) => Err(error),
+            let serving = async {
+                until(|| repair.has_started()).await;
+                sidecar.announce()?;
+                let example = banner::example(&url, repair.first_connector().context("no connector is configured")?);
+                banner::print(&sidecar, &url, &example, traces.as_ref(), is_secured)?;
+                repair.run(&mut sidecar).await
             };
+            let outcome = tokio::select! {
+                () = stop.cancelled() => Ok(()),
+                ended = postgres.ended() => ended,
+                ended = Box::pin(serving) => ended,
+            };
+            repair.stop().await;
             outcome.and(sidecar.stop().await)
         };
         let outcome = served.await;
         outcome.and(postgres.stop().await)
+    }
+
+    /// Starts everything but PostgreSQL. Also returns whether the broker's first listener needs TLS or SASL.
+    async fn start(&self, url: &str) -> Result<(Sidecar, Repair, bool)> {
+        let mut layers = self.configuration.layers(PARTS, |layers| self.add_to(layers, url));
+        let [schedule, outbox] =
+            [config::SCHEDULE_TABLE, config::SCHEDULE_OUTBOX_TABLE].map(|key| layers.value(key).map(str::to_owned));
+        let has_outbox = layers.value(config::CAPTURE).is_none_or(|kind| !kind.trim().eq_ignore_ascii_case("tables"));
+        let is_implicit = has_outbox && !self.no_subscription && !layers.has_subscriptions();
+        if is_implicit {
+            layers.add_flag("pillion dev", "subscription.dev.topics.pattern", r"outbox\.event\..*".to_owned());
+        }
+        let mut configuration = Configuration::read(layers, PARTS)?;
+        let database = Database::connect(url).await?;
+        database.install_triggers().await?;
+        if let Some(connector) = configuration.connector.as_mut().filter(|_| has_outbox) {
+            add_schedule(&database, connector, schedule.as_deref(), outbox.is_some()).await?;
+        }
+        let (connectors, mut local) = supervised(&mut configuration, &EmbeddedPostgres::connector_url(url).parse()?)?;
+        local.retain(|it| !is_implicit || !connectors.iter().any(|one| one.config.tables.contains(&it.config.table)));
+        let outboxes = connectors.iter().map(|it| &it.config).filter(|config| !config.capture.is_enabled());
+        let outboxes = outboxes.flat_map(|it| it.tables.iter().map(|table| (table, Some(&*it.publication))));
+        database.watch(&Vec::from_iter(outboxes.chain(local.iter().map(|it| (&it.config.table, None))))).await?;
+        let mut tables = Vec::new();
+        for subscription in &local {
+            tables.push(database.state_of(&subscription.config.table).await?);
+        }
+        let is_secured = configuration.broker.as_ref().is_some_and(|broker| {
+            let first = broker.listeners.first().and_then(|first| broker.security_protocol(&first.name));
+            first != Some(pillion_broker::SecurityProtocol::Plaintext)
+        });
+        let sidecar = Sidecar::start(configuration).await?;
+        let start = |(subscription, table)| DevSubscription::start(subscription, is_implicit, table, &sidecar);
+        let subscriptions = local.into_iter().zip(tables).map(start).collect();
+        Ok((sidecar, Repair::new(database, connectors, subscriptions), is_secured))
     }
 
     fn add_to(&self, layers: &mut Layers, url: &str) {
@@ -153,79 +191,72 @@ impl Arguments {
         if !self.tables.is_empty() {
             layers.add_flag("--table", config::TABLE_INCLUDE_LIST, self.tables.join(","));
         }
-        if layers.value(config::CAPTURE).is_none_or(|kind| !kind.trim().eq_ignore_ascii_case("tables")) {
-            add_saga_defaults(layers);
-        }
+        // The stream keeps a row as it was written, so the developer could not correct it.
+        layers.add_default("on.error", "dead-letter");
     }
 }
 
-/// Schedules events into the first outbox, and subscribes to the outboxes' topics unless a subscription is configured.
-fn add_saga_defaults(layers: &mut Layers) {
-    let tables = layers.value(config::TABLE_INCLUDE_LIST).unwrap_or("outbox");
-    let first = tables.split(',').next().unwrap_or_default().trim().to_owned();
-    let is_taken = tables.contains("scheduled_events");
-    // A pattern names no table whose columns could be copied.
-    if !is_taken
-        && !layers.has(config::SCHEDULE_TABLE)
-        && first.chars().all(|it| it.is_alphanumeric() || "._".contains(it))
-    {
-        layers.add_default(config::SCHEDULE_TABLE, "public.scheduled_events");
-        layers.add_default(config::SCHEDULE_OUTBOX_TABLE, &first);
+/// Keeps every failure from ending the process, which would take the developer's database with it. Returns the
+/// connectors of the database `own`, and takes its subscriptions out of the configuration.
+fn supervised(configuration: &mut Configuration, own: &PostgresUrl) -> Result<(Vec<DevConnector>, Vec<Subscription>)> {
+    let is_own = |url: &PostgresUrl| {
+        (url.port(), url.database()) == (own.port(), own.database())
+            && ["127.0.0.1", "localhost"].contains(&&*url.host())
+    };
+    let first = configuration.connector.iter_mut().map(|config| (config, configuration.is_bootstrap_given));
+    let named = configuration.named_connectors.iter_mut().map(|named| (&mut named.config, named.is_bootstrap_given));
+    let mut connectors = Vec::new();
+    for (config, is_bootstrap_given) in first.chain(named) {
+        let is_taken_over = is_own(&config.postgres) && !config.capture.is_enabled() && configuration.arbiter.is_none();
+        config.on_failure = if is_taken_over { OnFailure::Stop } else { OnFailure::Pause };
+        connectors.extend(is_own(&config.postgres).then(|| DevConnector::new(config.clone(), !is_bootstrap_given)));
     }
-    if !layers.has_subscriptions() {
-        layers.add_flag("pillion dev", "subscription.dev.topics.pattern", r"outbox\.event\..*".to_owned());
+    for subscription in &mut configuration.subscriptions {
+        subscription.config.set("on.failure", "pause").map_err(anyhow::Error::msg)?;
     }
+    Ok((connectors, configuration.subscriptions.extract_if(.., |it| is_own(&it.config.postgres)).collect()))
+}
+
+/// Defaults to the table `scheduled_events` if that name is free, and to the outbox that it was created for or the first.
+async fn add_schedule(
+    database: &Database,
+    connector: &mut ConnectorConfig,
+    given: Option<&str>,
+    has_outbox: bool,
+) -> Result<()> {
+    let table: TableName = given.unwrap_or("scheduled_events").trim().parse()?;
+    let first = connector.tables.iter().find(|table| is_plain(table));
+    let Some(outbox) = database.outbox_of(&table, &connector.tables).await?.or(first).cloned() else { return Ok(()) };
+    if given.is_none() {
+        if connector.tables.contains(&table) || database.state_of(&table).await? == TableState::Unmarked {
+            tracing::warn!(%table, "scheduled events are off, because this table is yours; name another in schedule.table");
+            return Ok(());
+        }
+        connector.set(config::SCHEDULE_TABLE, &table.to_string())?;
+    }
+    if !has_outbox {
+        connector.set(config::SCHEDULE_OUTBOX_TABLE, &outbox.to_string())?;
+    }
+    Ok(())
+}
+
+/// Waits for a state of this process, for at most half a minute.
+async fn until(condition: impl Fn() -> bool) {
+    let started = Instant::now();
+    while !condition() && started.elapsed() < Duration::from_secs(30) {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// Whether an entry of `table.include.list` is certainly a name, and not a pattern.
+fn is_plain(table: &TableName) -> bool {
+    [&table.schema, &table.name]
+        .iter()
+        .all(|part| !part.is_empty() && part.chars().all(|it| it.is_alphanumeric() || "_-".contains(it)))
 }
 
 impl Default for PostgresFlags {
     fn default() -> Self {
         Self { postgres_binaries: BinarySource::Auto, postgres_port: 0 }
     }
-}
-
-/// The first steps: how to cause an event, and its topic. Only a table connector has a `topic_prefix`.
-fn example(url: &str, table: &str, topic_prefix: Option<&str>) -> (String, String) {
-    let Some(prefix) = topic_prefix else {
-        let row = "(id, aggregatetype, aggregateid, type, payload) VALUES (gen_random_uuid(), 'order', '42', 'OrderPlaced', '{}')";
-        let write = format!("Write an event:\n  psql '{url}' -c \"INSERT INTO {table} {row}\"");
-        return (write, "outbox.event.order".to_owned());
-    };
-    (format!("Create a table with a primary key, and change a row:\n  psql '{url}'"), format!("{prefix}.SCHEMA.TABLE"))
-}
-
-fn print_addresses(
-    sidecar: &Sidecar,
-    url: &str,
-    (write, topic): &(String, String),
-    traces: Option<&TraceStore>,
-    is_secured: bool,
-) -> Result<()> {
-    let settings = if is_secured { ", adding -F and a file with your TLS and SASL settings" } else { "" };
-    let address = sidecar.broker_address().context("the broker has no address")?;
-    let mut stdout = std::io::stdout().lock();
-    writeln!(stdout, "\nPostgreSQL  {url}\nKafka       {address}")?;
-    if let Some(console) = sidecar.console_url() {
-        writeln!(stdout, "Console     {console}")?;
-        if let Some(endpoint) = traces.map(TraceStore::endpoint) {
-            writeln!(
-                stdout,
-                "Traces      {console}/#/traces
-
-To see your service's traces, start it with:
-  export OTEL_EXPORTER_OTLP_ENDPOINT={endpoint} OTEL_EXPORTER_OTLP_PROTOCOL=http/protobuf"
-            )?;
-        }
-    }
-    writeln!(
-        stdout,
-        "
-{write}
-Read it{settings}:
-  kcat -b {address} -C -t {topic}
-  pillion consume {topic} -b {address} --read-committed --json
-
-Press Ctrl-C to stop."
-    )?;
-    stdout.flush()?;
-    Ok(())
 }

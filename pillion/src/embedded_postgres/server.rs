@@ -245,7 +245,7 @@ async fn log_in(url: &str) -> Result<(), tokio_postgres::Error> {
 }
 
 fn url(cluster: &Cluster, port: u16, database: &str) -> String {
-    format!("postgres://{SUPERUSER}:{}@127.0.0.1:{port}/{database}", cluster.password)
+    format!("postgresql://{SUPERUSER}:{}@127.0.0.1:{port}/{database}", cluster.password)
 }
 
 /// A temporary directory that other accounts may pass through.

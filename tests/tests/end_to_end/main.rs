@@ -22,6 +22,7 @@ mod debezium_files;
 mod debezium_records;
 mod deleted_topics;
 mod demo;
+mod dev;
 mod input_files;
 mod kills;
 mod libpq;

@@ -41,8 +41,8 @@ impl Environment {
         command.args(["dev", "--table", "orders.outbox", "--table", "payments.outbox"]);
         command.args(["--listen", "127.0.0.1:0", "--set", "ui.listen=127.0.0.1:0"]);
         let pillion = Program::start("pillion dev", command).await?;
-        let output = pillion.log_with("postgres://").await?;
-        let url = output.split_whitespace().find(|word| word.starts_with("postgres://"));
+        let output = pillion.log_with("postgresql://").await?;
+        let url = output.split_whitespace().find(|word| word.starts_with("postgresql://"));
         let database_url = url.context("pillion dev prints its database URL")?.to_owned();
         let database = connect(&database_url).await?;
         let streaming = "SELECT FROM pg_stat_replication WHERE state = 'streaming'";

@@ -1,7 +1,7 @@
 //! examples/sql-saga on `pillion dev`, as docs/saga.md runs it.
 
 use anyhow::{Context, Result, ensure};
-use pillion_test_kit::postgres::{connect, until_streaming};
+use pillion_test_kit::postgres::connect;
 use pillion_test_kit::program::{succeed, tool};
 use pillion_test_kit::{Pillion, Program, Running, http, wait_for};
 use serde_json::Value;
@@ -33,14 +33,11 @@ impl Saga {
             let found = output.split_whitespace().find_map(|word| word.strip_prefix(prefix));
             found.with_context(|| format!("pillion dev prints no {prefix}:\n{output}"))
         };
-        let database_url = format!("postgres://{}", printed("postgres://")?);
+        let database_url = format!("postgresql://{}", printed("postgresql://")?);
         let otlp_endpoint = printed("OTEL_EXPORTER_OTLP_ENDPOINT=")?.to_owned();
         let console = printed("http://")?.to_owned();
         let database = connect(&database_url).await?;
-        until_streaming(&database, 1).await?;
         let saga = Self { pillion, console, database_url, otlp_endpoint, database };
-        saga.until("to_regclass('orders.received_events') IS NOT NULL").await?;
-        saga.until("to_regclass('payments.received_events') IS NOT NULL").await?;
         saga.database.batch_execute(&std::fs::read_to_string(format!("{EXAMPLE}/schema.sql"))?).await?;
         Ok(saga)
     }
