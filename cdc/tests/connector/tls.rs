@@ -117,7 +117,8 @@ impl Encrypted {
         let encrypted = "select count(*), bool_and(ssl) from pg_stat_ssl join pg_stat_activity using (pid)
             where application_name like 'pillion%'";
         let row = client.query_one(encrypted, &[]).await?;
-        assert_eq!((row.try_get(0)?, row.try_get(1)?), (2_i64, true), "{options}: the stream and the watchdog");
+        // The check for a forgotten table of scheduled events may be connected too.
+        assert!(matches!((row.try_get(0)?, row.try_get(1)?), (2_i64..=3, true)), "{options}: stream and watchdog");
         running.stop().await?;
         // One of them leaves a moment later.
         let left = "select count(*) from pg_stat_activity where application_name like 'pillion%'";
