@@ -50,8 +50,6 @@ pub struct History {
     pub id: String,
     /// Oldest first.
     pub backups: Vec<Entry>,
-    /// The history of the restored broker that took its place. Only [`histories`] sets it.
-    pub replaced_by: Option<String>,
     /// The time of the latest write of a manifest, by the destination's clock.
     pub(crate) modified_ms: i64,
 }
@@ -59,7 +57,7 @@ pub struct History {
 impl History {
     /// Lists a history, which may be empty.
     pub async fn read(store: &Store, id: &str) -> Result<Self> {
-        let mut history = Self { id: id.to_owned(), backups: Vec::new(), replaced_by: None, modified_ms: 0 };
+        let mut history = Self { id: id.to_owned(), backups: Vec::new(), modified_ms: 0 };
         let add = |name: &str, modified_ms: i64| {
             history.backups.extend(Entry::parse(id, name));
             history.modified_ms = history.modified_ms.max(modified_ms);
@@ -84,25 +82,15 @@ impl History {
 /// The histories that have a backup, in the order of their newest.
 pub async fn histories(store: &Store) -> Result<Vec<History>> {
     let mut all = Vec::new();
-    let mut origins = Vec::new();
     for id in store.folders().await?.iter().filter(|id| id.len() == 8 && hex::decode(id).is_ok()) {
-        let history = History::read(store, id).await?;
-        let Some(newest) = history.backups.last() else { continue };
-        // An unreadable header replaces nothing, which leaves the choice to the user.
-        origins.extend(newest.header(store).await.ok().and_then(|header| Some((id.clone(), header.origin?))));
-        all.push(history);
-    }
-    for history in &mut all {
-        // A history that continued after the restore belongs to a broker that is still in use.
-        let successor =
-            origins.iter().find(|(_, it)| it.history == history.id && history.newest_ms() < it.resumed_at_ms);
-        history.replaced_by = successor.map(|(id, _)| id.clone());
+        all.extend(Some(History::read(store, id).await?).filter(|history| !history.backups.is_empty()));
     }
     all.sort_by_key(History::newest_ms);
     Ok(all)
 }
 
-/// The user's choice of a backup. The default is the newest of the only history that has not been replaced.
+/// The user's choice of a backup. The default is the newest of the only history. Among several, nothing shows reliably
+/// which is production's and which a clone's.
 #[derive(Debug, Clone, Default)]
 pub struct Selection {
     /// `--history`.
@@ -120,7 +108,7 @@ impl Selection {
     /// [`BackupError::Selection`] if no backup matches, or if several histories do.
     pub fn find<'a>(&self, store: &Store, all: &'a [History]) -> Result<(&'a History, &'a Entry)> {
         let url = store.destination();
-        let is_candidate = |it: &&History| self.history.as_ref().map_or(it.replaced_by.is_none(), |id| *id == it.id);
+        let is_candidate = |it: &&History| self.history.as_ref().is_none_or(|id| *id == it.id);
         let matches = |it: &&Entry| {
             self.number.is_none_or(|number| it.number == number) && self.at_ms.is_none_or(|at| it.time_ms <= at)
         };

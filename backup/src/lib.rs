@@ -25,7 +25,7 @@ pub use destination::Destination;
 pub use download::{Verifier, restore};
 pub use error::BackupError;
 pub use history::{Entry, History, Selection, histories};
-pub use manifest::{FORMAT_VERSION, Header, Manifest, Origin};
+pub use manifest::{FORMAT_VERSION, Header, Manifest};
 pub use store::Store;
 pub use upload::{MEMORY_BYTES, Uploader};
 

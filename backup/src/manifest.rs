@@ -34,20 +34,8 @@ pub struct Header {
     pub bytes: u64,
     /// The compressed size of the chunks that this backup added.
     pub uploaded_bytes: u64,
-    /// Set in a history that began with a restore.
-    pub origin: Option<Origin>,
     /// The connectors' copies of their replication slots.
     pub slots: Vec<serde_json::Value>,
-}
-
-/// The restore with which a history began.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Origin {
-    /// The history that was restored.
-    pub history: String,
-    /// The time at which the restored broker took its place, in milliseconds since 1970.
-    pub resumed_at_ms: i64,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

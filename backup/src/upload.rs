@@ -180,7 +180,8 @@ impl Uploader {
         known.bytes = full_chunks(known.bytes);
         let mut earlier_tail = known.chunks.split_off((known.bytes / CHUNK_BYTES) as usize).into_iter();
         let mut reader = transfer.reader.take().unwrap_or_default();
-        reader.check = known.check;
+        let next = log.segments.get(log.segments.partition_point(|it| it.base_offset <= segment.base_offset));
+        (reader.check, reader.offsets) = (known.check, segment.base_offset..next.map_or(log.end, |it| it.base_offset));
         for range in layout(bytes).skip(known.chunks.len()) {
             transfer.cut.check()?;
             let (source, stored, length) = (segment.clone(), earlier_tail.next(), range.end - range.start);

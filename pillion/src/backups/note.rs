@@ -1,8 +1,9 @@
 //! The backups' entry in the broker's catalogue, which the members of a replica set share.
 
 use anyhow::Result;
-use pillion_backup::Origin;
+use pillion_backup::now_ms;
 use pillion_broker::internal::backup::BackupSource;
+use pillion_cdc::internal::backup::SlotCopy;
 use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -10,16 +11,26 @@ pub(super) struct Note {
     pub(super) history: String,
     /// The number of the last attempt. It is stored before that attempt's manifest.
     pub(super) number: u64,
-    pub(super) origin: Option<Origin>,
+    pub(super) began_ms: i64,
+    /// The copies of the backup that was restored. They serve this history until it has its own.
+    pub(super) inherited: Vec<SlotCopy>,
 }
 
 impl Note {
-    pub(super) fn with_new_history(origin: Option<Origin>) -> Self {
-        Self { history: format!("{:08x}", rand::random::<u32>()), number: 0, origin }
+    pub(super) fn with_new_history(inherited: Vec<SlotCopy>) -> Self {
+        Self { history: format!("{:08x}", rand::random::<u32>()), number: 0, began_ms: now_ms(), inherited }
     }
 
-    pub(super) fn load(source: &BackupSource) -> Option<Self> {
-        serde_json::from_str(&source.note()?).ok()
+    /// The stored note, or else that of a new history.
+    pub(super) async fn load(source: &BackupSource) -> Result<Self> {
+        let mut text = source.note();
+        if text.is_none() {
+            // A member has no catalogue between two terms, so read it again within one.
+            let term = source.preview().await?;
+            text = source.note();
+            term.check()?;
+        }
+        Ok(text.and_then(|text| serde_json::from_str(&text).ok()).unwrap_or_else(|| Self::with_new_history(Vec::new())))
     }
 
     pub(super) async fn save(&self, source: &BackupSource) -> Result<()> {

@@ -6,7 +6,6 @@ use std::io::{ErrorKind, Write};
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
-use pillion_backup::{Origin, now_ms};
 use pillion_broker::RunningBroker;
 use pillion_broker::internal::backup::source;
 use pillion_cdc::internal::backup::{Rewind, SlotCopy, rewind_slot, uses_slot};
@@ -69,11 +68,14 @@ impl Restored {
                 Rewind::Gap(gap) => bail!("cannot resume connector {name} without --adopt-slot: {gap}"),
             }
         }
-        let origin = Origin { history: self.history, resumed_at_ms: now_ms() };
-        Note::with_new_history(Some(origin)).save(&source(broker)).await?;
+        Note::with_new_history(self.slots).save(&source(broker)).await?;
         std::fs::remove_file(directory.join(FILE))?;
         File::open(directory)?.sync_all()?;
-        tracing::info!(backup = self.number, "resumed after the restore; remove --resume-after-restore");
+        tracing::info!(
+            history = self.history,
+            backup = self.number,
+            "resumed after the restore; remove --resume-after-restore"
+        );
         Ok(())
     }
 }

@@ -134,7 +134,6 @@ impl Runner {
             host: rustix::system::uname().nodename().to_string_lossy().into_owned(),
             bytes: 0,
             uploaded_bytes: 0,
-            origin: note.origin,
             slots: slots.iter().map(serde_json::to_value).collect::<Result<_, _>>()?,
         };
         let committed = timeout(HOLD_MAX, self.uploader.commit(cut, &entry, &mut header, progress)).await;
@@ -157,10 +156,10 @@ impl Runner {
     /// Lists this broker's backups, and keeps only the newest one's slot copies. The destination decides which that is,
     /// because a request that failed may still have stored its manifest.
     async fn read_history(&mut self) -> Result<(Note, History)> {
-        let mut note = Note::load(&self.source).unwrap_or_else(|| Note::with_new_history(None));
+        let mut note = Note::load(&self.source).await?;
         let mut history = History::read(&self.store, &note.history).await?;
         if history.has_other_writer(note.number) {
-            note = Note::with_new_history(None);
+            note = Note::with_new_history(Vec::new());
             // A deposed leader fails here.
             note.save(&self.source).await?;
             tracing::warn!(

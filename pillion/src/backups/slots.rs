@@ -1,5 +1,6 @@
 //! The copies of the connectors' replication slots, which retain the WAL since the newest backup.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -7,7 +8,7 @@ use std::time::Duration;
 use anyhow::Result;
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use pillion_backup::BackupConfig;
+use pillion_backup::{BackupConfig, now_ms};
 use pillion_broker::internal::backup::{BackupSource, PendingCut};
 use pillion_cdc::ConnectorConfig;
 use pillion_cdc::internal::backup::{
@@ -21,6 +22,9 @@ use super::note::Note;
 
 /// The interval at which the retained WAL is compared with its bound.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// The number of other histories whose copies a new history keeps, and for how long.
+const FOREIGN_HISTORIES_MAX: usize = 2;
+const FOREIGN_MS: i64 = 24 * 3_600_000;
 
 pub(super) struct Slots {
     connectors: Vec<Connector>,
@@ -107,7 +111,7 @@ impl Slots {
     /// Records the newest backup's copies, and drops the others. `None` means that the history has no backup yet.
     pub(super) async fn keep_only(&self, note: &Note, newest: Option<&[SlotCopy]>) {
         for connector in &self.connectors {
-            let own = newest.into_iter().flatten().filter(|copy| copy.slot == connector.config.slot);
+            let own = newest.unwrap_or(&note.inherited).iter().filter(|copy| copy.slot == connector.config.slot);
             *connector.current.lock() = own.cloned().collect();
         }
         for connector in self.streaming() {
@@ -179,17 +183,22 @@ impl Connector {
     }
 
     async fn drop_unused(&self, note: &Note, has_backup: bool) -> Result<(), SlotCopyError> {
-        let copies = list_copies(&self.config).await?;
+        let mut copies = list_copies(&self.config).await?;
+        copies.sort_by_key(|copy| Reverse((copy.retained_bytes, copy.number)));
         // A history also looks empty while its volume is not mounted.
         let own = copies.iter().filter(|copy| copy.history == note.history && !has_backup);
         let first = own.min_by_key(|copy| copy.number).map(|copy| &copy.name);
-        // The oldest other history keeps its copies up to the bound: this broker may have been started on an empty
-        // volume by accident, and the restore will need them.
-        let replaced = note.origin.as_ref().filter(|_| has_backup).map(|origin| origin.history.as_str());
-        let foreign = copies.iter().filter(|copy| copy.history != note.history && Some(&*copy.history) != replaced);
-        let kept = foreign.max_by_key(|copy| (copy.retained_bytes, copy.number)).map(|copy| &copy.history);
+        // The oldest other histories keep their copies for a while: this broker may have been started on an empty
+        // volume or from the wrong backup, and the right restore will need them.
+        let mut kept = Vec::new();
         for copy in &copies {
-            if Some(&copy.history) != kept && Some(&copy.name) != first && !self.is_current(&copy.name) {
+            let is_foreign = copy.history != note.history && note.inherited.iter().all(|it| it.name != copy.name);
+            let has_room = kept.len() < FOREIGN_HISTORIES_MAX && now_ms() - note.began_ms < FOREIGN_MS;
+            if is_foreign && has_room && !kept.contains(&&copy.history) {
+                kept.push(&copy.history);
+            }
+            let is_kept = is_foreign && kept.contains(&&copy.history);
+            if !is_kept && Some(&copy.name) != first && !self.is_current(&copy.name) {
                 drop_copy(&self.config, &copy.name).await?;
             }
         }

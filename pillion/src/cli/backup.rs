@@ -194,7 +194,7 @@ async fn list(flags: DestinationFlags) -> Result<()> {
         let (host, cluster_id) = header.map(|it| (&it.host, &it.cluster_id)).unzip();
         documents.push(json!({
             "history": history.id, "number": number, "timeMs": time_ms, "isManual": is_manual, "bytes": bytes,
-            "uploadedBytes": uploaded, "host": host, "clusterId": cluster_id, "replacedBy": history.replaced_by, "error": error,
+            "uploadedBytes": uploaded, "host": host, "clusterId": cluster_id, "error": error,
         }));
         let note = error.or(is_manual.then(|| "manual".to_owned())).unwrap_or_default();
         let [bytes, uploaded] = [bytes, uploaded].map(|bytes| or_dash(bytes.map(size)));
@@ -207,9 +207,6 @@ async fn list(flags: DestinationFlags) -> Result<()> {
         (true, _) => return Ok(write_json(&mut out, &Value::from(documents))?),
         (false, true) => writeln!(out, "{url} has no backup")?,
         (false, false) => table.write(&mut out)?,
-    }
-    for (id, successor) in all.iter().filter_map(|history| Some((&history.id, history.replaced_by.as_ref()?))) {
-        writeln!(out, "{successor} replaced {id} in a restore. Delete {url}/{id} when you no longer need it.")?;
     }
     Ok(())
 }
@@ -247,13 +244,20 @@ pub(super) async fn check(layers: Layers) -> Option<(Verdict, String)> {
         }
         let Some(store) = Store::open(&config)? else { return Ok(None) };
         let (all, url) = (histories(&store).await?, store.destination());
-        anyhow::Ok(Some(match Selection::default().find(&store, &all) {
-            Err(_) if all.is_empty() => (Verdict::Warning, format!("{url} has no backup yet")),
-            Err(error) => (Verdict::Warning, error.to_string()),
-            Ok((_, Entry { time_ms, .. })) => {
+        anyhow::Ok(Some(match all.last().and_then(|history| history.backups.last()) {
+            None => (Verdict::Warning, format!("{url} has no backup yet")),
+            Some(Entry { time_ms, history, .. }) => {
                 let newest = format!("the newest backup at {url} is from {}", instant(*time_ms));
                 match i128::from(now_ms() - time_ms) > 3 * config.interval.as_millis() as i128 + 60_000 {
                     true => (Verdict::Warning, format!("{newest}, and the next is overdue; see the broker's log")),
+                    false if all.len() > 1 => {
+                        let fix =
+                            "A restore needs --history until you delete the folders of those that you no longer need";
+                        (
+                            Verdict::Warning,
+                            format!("{newest}, in history {history}. There are {} histories. {fix}", all.len()),
+                        )
+                    }
                     false => (Verdict::Passed, newest),
                 }
             }

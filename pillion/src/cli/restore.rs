@@ -14,6 +14,12 @@ use super::process::{self, Kind};
 use super::text::{escaped, instant, size, write_json};
 use crate::backups::restored::Restored;
 
+const NEXT_STEPS: &str = "\
+If it replaces the original:
+  1. Stop the Kafka clients that keep their own offsets, because new records will reuse them.
+  2. Start pillion once with --resume-after-restore.
+  3. A connector in a separate `pillion cdc` does not publish its later events again. Repair its
+     topics as in docs/backups.md#restore-an-older-backup.";
 /// The most topics that a warning names.
 const TOPICS_MAX: usize = 10;
 
@@ -64,7 +70,7 @@ impl Arguments {
         target.finish(&header.cluster_id, leader_epoch)?;
         drop(progress);
 
-        let is_newest = history.backups.last() == Some(entry) && history.replaced_by.is_none();
+        let is_newest = history.backups.last() == Some(entry);
         let older = "this is not the newest backup, so connectors cannot publish the later events by themselves; see \
                      docs/backups.md#restore-an-older-backup";
         let older = (!is_newest && !header.slots.is_empty()).then(|| older.to_owned());
@@ -79,8 +85,13 @@ impl Arguments {
         }
         warnings.iter().try_for_each(|warning| writeln!(io::stderr(), "warning: {}", escaped(warning)))?;
         let (number, time, bytes) = (entry.number, instant(entry.time_ms), size(header.bytes));
-        writeln!(out, "restored backup {number} of {time} ({bytes}) into {}", escaped(&directory))?;
-        Ok(writeln!(out, "If it replaces the original, start pillion once with --resume-after-restore.")?)
+        writeln!(
+            out,
+            "restored backup {number} of {time} ({bytes}, from {}) into {}",
+            escaped(&header.host),
+            escaped(&directory)
+        )?;
+        Ok(writeln!(out, "{NEXT_STEPS}")?)
     }
 }
 

@@ -42,11 +42,11 @@ pub(crate) async fn under_load(scene: &Scene, delivery: &str) -> Result<()> {
     let accidents = async {
         for _ in 0..2 {
             more().await?;
-            now(&pillion).succeed().await?;
+            let backup = now(&pillion).json().await?;
             more().await?;
             until_confirmed(&database, more()).await?;
             scene.lose_disk(pillion).await?;
-            scene.command("restore --data-dir data").succeed().await?;
+            scene.restore(&backup).succeed().await?;
             pillion = start(server.clone().arg(RESUME)).await?;
         }
         is_over.set(true);
@@ -119,12 +119,18 @@ async fn an_older_backup_names_its_gap_and_the_repair_fills_it() -> Result<()> {
     assert!(restored["warnings"][0].as_str().unwrap().contains("not the newest"));
     let gap = server.clone().arg(RESUME).fail().await?;
     assert!(gap.contains("--adopt-slot") && gap.contains("outbox audit --repair"), "{gap}");
-    let pillion = start(server.args([RESUME, "--adopt-slot"])).await?;
+    let pillion = start(server.clone().args([RESUME, "--adopt-slot"])).await?;
     until_confirmed(&database, insert(&database, 8..=8)).await?;
     pillion.cli("outbox audit --repair --postgres").arg(postgres.url()).succeed().await?;
     let audit = pillion.cli("outbox audit --postgres").arg(postgres.url()).succeed().await?;
     assert!(audit.contains("8 delivered"), "{audit}");
-    Ok(())
+
+    // The choice can be taken back, and pillion does not guess between the two histories.
+    now(&pillion).succeed().await?;
+    scene.lose_disk(pillion).await?;
+    assert!(scene.command("restore --data-dir data").fail().await?.contains("--history"));
+    scene.restore(&older).succeed().await?;
+    assert_keys(&start(server.arg(RESUME)).await?, EVENTS, 8).await
 }
 
 #[tokio::test]
@@ -140,8 +146,22 @@ async fn an_accidental_start_on_the_empty_volume_keeps_the_wal_for_the_restore()
     now(&accident).succeed().await?;
     scene.lose_disk(accident).await?;
 
-    let restore = scene.command("restore --data-dir data");
-    assert!(restore.fail().await?.contains("--history"));
-    restore.args(["--history", original["history"].as_str().unwrap()]).succeed().await?;
+    assert!(scene.command("restore --data-dir data").fail().await?.contains("--history"));
+    scene.restore(&original).succeed().await?;
     assert_keys(&start(server.arg(RESUME)).await?, EVENTS, 9).await
+}
+
+#[tokio::test]
+async fn the_restored_copy_serves_the_new_history_until_that_has_its_own() -> Result<()> {
+    let (scene, postgres) = (Scene::new()?, Server::start_with(&["max_replication_slots=2"]).await?);
+    let server = scene.run("data", &postgres);
+    let (mut pillion, database) = (start(server.clone()).await?, postgres.connect().await?);
+    for numbers in [1..=5, 6..=9] {
+        let backup = now(&pillion).json().await?;
+        until_confirmed(&database, insert(&database, numbers)).await?;
+        scene.lose_disk(pillion).await?;
+        scene.restore(&backup).succeed().await?;
+        pillion = start(server.clone().arg(RESUME)).await?;
+    }
+    assert_keys(&pillion, EVENTS, 9).await
 }

@@ -46,6 +46,11 @@ impl Scene {
         self.configure(Pillion::server("run --auto-init --postgres").arg(postgres.url())).data(self.path(directory))
     }
 
+    /// Restores the newest backup of this one's history into `data`.
+    pub(crate) fn restore(&self, backup: &Value) -> Pillion {
+        self.command("restore --data-dir data --history").arg(backup["history"].as_str().unwrap())
+    }
+
     /// Kills the broker, and deletes its directory.
     pub(crate) async fn lose_disk(&self, mut broker: Running) -> Result<()> {
         broker.kill().await?;
