@@ -41,7 +41,8 @@ impl Destination {
             return match text.strip_prefix("file://") {
                 Some(path) if path.starts_with('/') => directory(&decoded(path)?),
                 // A mistyped URL, or text that a shell should have expanded, must not become a local directory.
-                _ if text.contains([':', '$']) || text.starts_with(['~', '"', '\'']) => None,
+                _ if text.contains([':', '$', '?']) || text.starts_with(['~', '"', '\'']) => None,
+                _ if ["none", "null", "off", "false", "true"].contains(&text) => None,
                 _ => directory(text),
             };
         };
@@ -146,7 +147,8 @@ mod tests {
         assert_eq!(shown("s3://b/a/b/?endpoint=http://127.0.0.1:1&region=auto").unwrap(), "s3://b/a/b");
         let endpoints =
             ["s3://b?endpoint=minio:9000", "s3://b?endpoint=http://k:s@h", "s3://b?endpoint=http://h:99999"];
-        let others = ["s3:/b", "gs://b", "file://backups", "~/b", "${URL}", "s3://", "s3://k:s@b", "s3://b?key=s"];
+        let others =
+            ["s3:/b", "gs://b", "file://backups", "~/b", "none", "${URL}", "s3://", "s3://k:s@b", "s3://b?key=s"];
         for text in others.into_iter().chain(endpoints) {
             assert_eq!(shown(text), None, "{text}");
         }

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::io;
+use std::time::{Duration, Instant};
 
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use pillion_broker::internal::backup::Restore;
@@ -16,6 +17,8 @@ use crate::store::Store;
 
 /// Each request holds a chunk before and after decompression.
 const REQUESTS_MAX: usize = 6;
+/// The time for which a chunk is retried. It is long because a failed restore starts again from the beginning.
+const RETRY_TIME: Duration = Duration::from_secs(600);
 /// The most problems that are listed for one backup.
 const PROBLEMS_MAX: usize = 100;
 
@@ -27,16 +30,21 @@ pub async fn restore(
     target: &mut Restore,
     progress: Progress<'_>,
 ) -> Result<()> {
-    let (mut contents, mut done) = (download(store, entry, manifest.chunks()), 0);
+    let (mut contents, mut done, mut log) = (download(store, entry, manifest.chunks()), 0, String::new());
     for line in manifest.lines() {
         match line? {
             Line::Log { directory, topic_id, start, end, .. } => {
                 target.add_log(&directory, topic_id.as_deref(), start, end)?;
+                log = directory;
             }
             Line::Segment { base_offset, chunks, .. } => {
                 target.add_segment(base_offset)?;
                 let mut of_segment = contents.by_ref().take(chunks.len());
-                while let Some((_, content)) = of_segment.try_next().await? {
+                let in_log = |error: BackupError| match error.is_damage() {
+                    true => BackupError::Log { log: log.clone(), damage: Box::new(error) },
+                    false => error,
+                };
+                while let Some((_, content)) = of_segment.try_next().await.map_err(in_log)? {
                     target.write(&content)?;
                     done += content.len() as u64;
                     progress(done, manifest.header.bytes);
@@ -59,10 +67,7 @@ impl Verifier {
     /// # Errors
     /// If the destination cannot be read.
     pub async fn verify(&mut self, store: &Store, entry: &Entry, progress: Progress<'_>) -> Result<Vec<String>> {
-        let problem = |error| match error {
-            BackupError::Missing { .. } | BackupError::Damaged { .. } => Ok(error.to_string()),
-            _ => Err(error),
-        };
+        let problem = |error: BackupError| if error.is_damage() { Ok(error.to_string()) } else { Err(error) };
         let manifest = match entry.manifest(store).await {
             Ok(manifest) => manifest,
             Err(error) => return Ok(vec![problem(error)?]),
@@ -99,7 +104,16 @@ fn download(
 }
 
 async fn read(store: Store, key: String, id: ChunkId, bytes: usize) -> Result<Vec<u8>> {
-    let compressed = store.get(&key, zstd::zstd_safe::compress_bound(bytes) as u64).await?;
+    let started = Instant::now();
+    let compressed = loop {
+        match store.get(&key, zstd::zstd_safe::compress_bound(bytes) as u64).await {
+            Err(error @ BackupError::Store { is_transient: true, .. }) if started.elapsed() < RETRY_TIME => {
+                tracing::warn!("{error}; trying again");
+                tokio::time::sleep(started.elapsed().clamp(Duration::from_secs(1), Duration::from_secs(20))).await;
+            }
+            read => break read?,
+        }
+    };
     let is_valid = move |content: &Vec<u8>| content.len() == bytes && ChunkId::of(content) == id;
     let content = spawn_blocking(move || zstd::bulk::decompress(&compressed, bytes).ok().filter(is_valid)).await?;
     let reason = "its content does not match its SHA-256".to_owned();

@@ -8,22 +8,26 @@ use crate::chunk::ChunkId;
 use crate::error::Result;
 use crate::history::{Entry, History};
 use crate::now_ms;
-use crate::store::Store;
+use crate::store::{Listed, Store};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const HOUR_MS: i64 = HOUR.as_millis() as i64;
+/// The least age at which the chunks of an unfinished backup are deleted.
+const GRACE_MIN: Duration = Duration::from_secs(60);
 /// The most chunks that one sweep deletes.
 const DELETIONS_MAX: usize = 32_768;
 
-/// The backups to delete. After an hour, only the manual ones and the first of each hour are kept.
+/// The backups to delete. After an hour, only the manual ones and the first of each hour are kept. The last one before
+/// the retention period stays, so every time in that period has a backup, also after a long outage.
 fn expired(backups: &[Entry], retention: Duration, now_ms: i64) -> Vec<Entry> {
-    let mut hour = None;
-    let is_expired = |entry: &&Entry| {
-        let age = now_ms - entry.time_ms;
+    let (mut hour, cutoff_ms) = (None, now_ms - retention.as_millis() as i64);
+    let is_expired = |pair: &&[Entry]| {
+        let (entry, next) = (&pair[0], &pair[1]);
         let is_first = hour.replace(entry.time_ms / HOUR_MS) != hour;
-        i128::from(age) > retention.as_millis() as i128 || age > HOUR_MS && !is_first && !entry.is_manual
+        let is_kept = is_first || entry.is_manual || next.time_ms - entry.time_ms > HOUR_MS;
+        next.time_ms <= cutoff_ms || now_ms - entry.time_ms > HOUR_MS && !is_kept
     };
-    backups[..backups.len().saturating_sub(1)].iter().filter(is_expired).cloned().collect()
+    backups.windows(2).filter(is_expired).map(|pair| pair[0].clone()).collect()
 }
 
 /// Deletes the expired manifests, and returns whether there were any.
@@ -34,6 +38,7 @@ pub(crate) async fn expire(store: &Store, history: &mut History, retention: Dura
     newest.manifest(store).await?;
     for entry in &expired {
         store.delete(&entry.key()).await?;
+        tracing::info!(history = entry.history, number = entry.number, "backup has expired");
     }
     history.backups.retain(|entry| expired.binary_search(entry).is_err());
     Ok(true)
@@ -64,7 +69,12 @@ impl Referenced {
 
 /// Deletes the chunks that are neither in a manifest nor in `in_use`, and returns whether it has deleted all of them.
 /// It deletes nothing if a manifest is unreadable.
-pub(crate) async fn sweep(store: &Store, history: &History, in_use: impl Iterator<Item = &ChunkId>) -> Result<bool> {
+pub(crate) async fn sweep(
+    store: &Store,
+    history: &History,
+    retention: Duration,
+    in_use: impl Iterator<Item = &ChunkId>,
+) -> Result<bool> {
     let mut referenced = Referenced { bits: vec![0; 2 << 20], offset: now_ms() as usize % 29 };
     in_use.for_each(|id| referenced.insert(id));
     for entry in &history.backups {
@@ -73,11 +83,11 @@ pub(crate) async fn sweep(store: &Store, history: &History, in_use: impl Iterato
         }
     }
     // A later chunk may belong to a backup that a replica set's next leader is taking.
-    let limit_ms = history.modified_ms.max(now_ms() - HOUR_MS);
+    let limit_ms = history.modified_ms.max(now_ms() - HOUR.min(retention.max(GRACE_MIN)).as_millis() as i64);
     let (chunks, mut unused) = (format!("{}/chunks", history.id), Vec::new());
-    let collect = |name: &str, modified_ms| {
-        if modified_ms < limit_ms && unused.len() < DELETIONS_MAX {
-            unused.extend(ChunkId::try_from(name).ok().filter(|id| !referenced.may_contain(id)));
+    let collect = |object: Listed| {
+        if object.modified_ms < limit_ms && unused.len() < DELETIONS_MAX {
+            unused.extend(ChunkId::try_from(&*object.name).ok().filter(|id| !referenced.may_contain(id)));
         }
     };
     store.list(&chunks, collect).await?;
@@ -85,6 +95,7 @@ pub(crate) async fn sweep(store: &Store, history: &History, in_use: impl Iterato
     let delete = |id: ChunkId| async move { store.delete(&id.key(&history.id)).await };
     stream::iter(unused).map(Ok).try_for_each_concurrent(16, delete).await?;
     store.remove_partial_files(&chunks, HOUR).await?;
+    store.remove_partial_files(&format!("{}/manifests", history.id), HOUR).await?;
     Ok(is_complete)
 }
 
@@ -106,5 +117,8 @@ mod tests {
         assert_eq!(backups.iter().map(|entry| entry.number).collect::<Vec<_>>(), expected);
         assert_eq!(expired(&backups, day, 1000 * HOUR_MS), backups[..backups.len() - 1]);
         assert_eq!(expired(&backups, day, 0), []);
+        // The last backup before an outage survives the first one after it.
+        backups.last_mut().unwrap().time_ms = 1000 * HOUR_MS;
+        assert_eq!(expired(&backups, day, 1000 * HOUR_MS), backups[..backups.len() - 2]);
     }
 }

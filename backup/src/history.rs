@@ -2,7 +2,7 @@
 
 use crate::error::{BackupError, Result};
 use crate::manifest::{Header, Manifest};
-use crate::store::Store;
+use crate::store::{Listed, Store};
 
 const MANUAL: &str = "-manual";
 
@@ -58,9 +58,9 @@ impl History {
     /// Lists a history, which may be empty.
     pub async fn read(store: &Store, id: &str) -> Result<Self> {
         let mut history = Self { id: id.to_owned(), backups: Vec::new(), modified_ms: 0 };
-        let add = |name: &str, modified_ms: i64| {
-            history.backups.extend(Entry::parse(id, name));
-            history.modified_ms = history.modified_ms.max(modified_ms);
+        let add = |object: Listed| {
+            history.backups.extend(Entry::parse(id, &object.name));
+            history.modified_ms = history.modified_ms.max(object.modified_ms);
         };
         store.list(&format!("{id}/manifests"), add).await?;
         history.backups.sort();
@@ -102,6 +102,14 @@ pub struct Selection {
 }
 
 impl Selection {
+    /// As [`histories`]. A history that is chosen by name is found even if the others cannot be listed.
+    pub async fn histories(&self, store: &Store) -> Result<Vec<History>> {
+        match (histories(store).await, &self.history) {
+            (Err(BackupError::Store { .. }), Some(id)) => Ok(vec![History::read(store, id).await?]),
+            (all, _) => all,
+        }
+    }
+
     /// The chosen backup and its history.
     ///
     /// # Errors

@@ -50,6 +50,7 @@ pub struct Manifest {
     /// Its header.
     pub header: Header,
     compressed: Bytes,
+    skipped: Vec<String>,
 }
 
 pub(crate) fn encode(header: &Header, lines: impl Iterator<Item = Line>) -> io::Result<Vec<u8>> {
@@ -87,16 +88,37 @@ impl Header {
 impl Manifest {
     pub(crate) async fn read(store: &Store, key: &str) -> Result<Self> {
         let compressed = store.get(key, MANIFEST_BYTES_MAX).await?;
-        let manifest = Self { header: Header::decode(&compressed, store.location(key))?, compressed };
+        let manifest =
+            Self { header: Header::decode(&compressed, store.location(key))?, compressed, skipped: Vec::new() };
         match manifest.validate() {
             Ok(()) => Ok(manifest),
             Err(error) => Err(BackupError::Damaged { location: store.location(key), reason: error.to_string() }),
         }
     }
 
+    /// Treats the records of a topic's partition, such as `orders-0`, as deleted. Returns whether there is one.
+    pub fn skip(&mut self, partition: &str) -> bool {
+        let is_it = |line| matches!(line, Ok(Line::Log { directory, topic_id: Some(_), .. }) if directory == partition);
+        let exists = self.lines().any(is_it);
+        self.skipped.extend(exists.then(|| partition.to_owned()));
+        exists
+    }
+
     /// The lines after the header.
     pub(crate) fn lines(&self) -> impl Iterator<Item = io::Result<Line>> {
-        text_lines(&self.compressed).skip(1).map(|line| Ok(serde_json::from_str(&line?)?))
+        let mut is_skipped = false;
+        text_lines(&self.compressed).skip(1).filter_map(move |line| {
+            let mut line = line.and_then(|line| Ok(serde_json::from_str(&line)?));
+            match &mut line {
+                Ok(Line::Log { directory, start, end, .. }) => {
+                    is_skipped = self.skipped.contains(directory);
+                    *start = if is_skipped { *end } else { *start };
+                }
+                Ok(Line::Segment { .. }) if is_skipped => return None,
+                _ => {}
+            }
+            Some(line)
+        })
     }
 
     /// Each chunk with its uncompressed size, in the order of the lines.

@@ -1,6 +1,8 @@
 //! Requests to the destination, each with a timeout and an error that names no key.
 
-use std::os::unix::fs::DirBuilderExt;
+use std::io::ErrorKind;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,6 +20,14 @@ use crate::error::{BackupError, Result};
 /// The limit of one request with its retries. It also covers a network file system that hangs.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
+/// An object in a listing.
+pub(crate) struct Listed {
+    pub(crate) name: String,
+    pub(crate) bytes: u64,
+    /// By the destination's clock.
+    pub(crate) modified_ms: i64,
+}
+
 /// A destination's client. Keys are paths below its URL.
 #[derive(Clone)]
 pub struct Store {
@@ -33,7 +43,12 @@ impl Store {
     /// If the `AWS_*` variables are missing or invalid.
     pub fn open(config: &BackupConfig) -> Result<Option<Self>> {
         let Some(destination) = &config.destination else { return Ok(None) };
-        let failed = |reason| BackupError::Store { action: "use", location: destination.to_string(), reason };
+        let failed = |reason| BackupError::Store {
+            action: "use",
+            location: destination.to_string(),
+            reason,
+            is_transient: false,
+        };
         let (objects, root) = destination.client(config.allows_instance_credentials).map_err(failed)?;
         Ok(Some(Self { objects, root, destination: Arc::new(destination.clone()) }))
     }
@@ -43,17 +58,18 @@ impl Store {
         &self.destination
     }
 
-    /// Creates a missing directory for its owner only. A missing parent is an error, because it usually means that a
-    /// volume is not mounted.
-    pub(crate) async fn create_directory(&self) -> Result<()> {
-        let Destination::Directory(path) = self.destination().clone() else { return Ok(()) };
-        let create = move || if path.is_dir() { Ok(()) } else { std::fs::DirBuilder::new().mode(0o700).create(path) };
+    /// Creates a history's directory for its owner only. A missing parent of the destination is an error, because it
+    /// usually means that a volume is not mounted.
+    pub(crate) async fn create_directory(&self, history: &str) -> Result<()> {
+        let Destination::Directory(root) = self.destination() else { return Ok(()) };
+        let mut missing = [root.clone(), root.join(history)].into_iter().filter(|path| !path.is_dir());
+        let create = move || missing.try_for_each(|path| std::fs::DirBuilder::new().mode(0o700).create(path));
         self.request("create", "", async { Ok(spawn_blocking(create).await?) }).await?.map_err(|error| {
             self.failure("create", "", format!("{error}; check backup.url, and that its volume is mounted"))
         })
     }
 
-    /// Removes the temporary files that a killed process left in a directory. Listings do not show them.
+    /// Removes the temporary files that a killed process left in a directory.
     pub(crate) async fn remove_partial_files(&self, key: &str, age: Duration) -> Result<()> {
         let Destination::Directory(path) = self.destination() else { return Ok(()) };
         let directory = path.join(key);
@@ -103,17 +119,54 @@ impl Store {
         self.request("delete", key, deleting).await
     }
 
-    /// Visits the name of each object below `key`, with its modification time in milliseconds.
-    pub(crate) async fn list(&self, key: &str, mut visit: impl FnMut(&str, i64)) -> Result<()> {
-        let mut objects = self.objects.list(Some(&self.path(key)));
+    /// Visits each object directly below `key`.
+    pub(crate) async fn list(&self, key: &str, mut visit: impl FnMut(Listed)) -> Result<()> {
+        if let Destination::Directory(root) = self.destination() {
+            return self.list_directory(root.join(key), key, visit).await.map(drop);
+        }
+        let path = self.path(key);
+        let mut objects = self.objects.list(Some(&path));
         while let Some(object) = self.request("list", key, objects.try_next()).await? {
-            visit(object.location.filename().unwrap_or_default(), object.last_modified.timestamp_millis());
+            if object.location.parts().count() == path.parts().count() + 1 {
+                let name = object.location.filename().unwrap_or_default().to_owned();
+                visit(Listed { name, bytes: object.size, modified_ms: object.last_modified.timestamp_millis() });
+            }
         }
         Ok(())
     }
 
-    /// The names of the folders directly below the URL.
+    /// Returns whether the directory exists. object_store's listing would fail at a stray file with an unusual name.
+    async fn list_directory(&self, path: PathBuf, key: &str, mut visit: impl FnMut(Listed)) -> Result<bool> {
+        let (sender, mut entries) = tokio::sync::mpsc::channel(256);
+        let reading = spawn_blocking(move || {
+            for entry in std::fs::read_dir(path)? {
+                let entry = entry?;
+                let metadata = match entry.metadata() {
+                    Err(error) if error.kind() == ErrorKind::NotFound => continue,
+                    metadata => metadata?,
+                };
+                let name = entry.file_name().to_string_lossy().into_owned();
+                let listed = Listed { name, bytes: metadata.len(), modified_ms: metadata.mtime().saturating_mul(1000) };
+                sender.blocking_send(listed).map_err(|_| ErrorKind::Interrupted)?;
+            }
+            std::io::Result::Ok(true)
+        });
+        while let Some(listed) = self.request("list", key, async { Ok(entries.recv().await) }).await? {
+            visit(listed);
+        }
+        match reading.await? {
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+            read => read.map_err(|error| self.failure("list", key, error.to_string())),
+        }
+    }
+
+    /// The names directly below the URL.
     pub(crate) async fn folders(&self) -> Result<Vec<String>> {
+        if let Destination::Directory(root) = self.destination() {
+            let mut names = Vec::new();
+            let exists = self.list_directory(root.clone(), "", |listed| names.push(listed.name)).await?;
+            return exists.then_some(names).ok_or_else(|| BackupError::Missing { location: self.location("") });
+        }
         let listing = self.request("list", "", self.objects.list_with_delimiter(Some(&self.root))).await?;
         Ok(listing.common_prefixes.iter().filter_map(|path| path.filename().map(str::to_owned)).collect())
     }
@@ -127,7 +180,7 @@ impl Store {
     }
 
     fn failure(&self, action: &'static str, key: &str, reason: String) -> BackupError {
-        BackupError::Store { action, location: self.location(key), reason }
+        BackupError::Store { action, location: self.location(key), reason, is_transient: false }
     }
 
     async fn request<T>(
@@ -136,11 +189,24 @@ impl Store {
         key: &str,
         request: impl Future<Output = object_store::Result<T>>,
     ) -> Result<T> {
-        match tokio::time::timeout(TIMEOUT, request).await {
-            Ok(response) => response.map_err(|error| self.failure(action, key, reason(&error))),
-            Err(_) => Err(self.failure(action, key, format!("no response within {} s", TIMEOUT.as_secs()))),
+        let (mut reason, status) = match tokio::time::timeout(TIMEOUT, request).await {
+            Ok(Ok(response)) => return Ok(response),
+            Ok(Err(error)) => (reason(&error), response(&error).and_then(RetryError::status)),
+            Err(_) => (format!("no response within {} s", TIMEOUT.as_secs()), None),
+        };
+        let Destination::S3 { endpoint, .. } = self.destination() else {
+            return Err(self.failure(action, key, reason));
+        };
+        if let Some(endpoint) = endpoint.as_ref().filter(|_| status.is_none()) {
+            reason = format!("{endpoint}: {reason}");
         }
+        let is_transient = status.is_none_or(|status| matches!(status.as_u16(), 408 | 429 | 500..));
+        Err(BackupError::Store { action, location: self.location(key), reason, is_transient })
     }
+}
+
+fn response(error: &Error) -> Option<&RetryError> {
+    causes::chain(error).find_map(|cause| cause.downcast_ref())
 }
 
 fn is_absent(error: &Error) -> bool {
@@ -149,9 +215,10 @@ fn is_absent(error: &Error) -> bool {
 
 /// The cause of a failed request. Only the code of an S3 error is used, because its body repeats the access key.
 pub(crate) fn reason(error: &Error) -> String {
-    let response = causes::chain(error).find_map(|cause| cause.downcast_ref::<RetryError>());
+    let response = response(error);
     let Some(status) = response.and_then(RetryError::status) else {
-        return causes::chain(error).last().map(ToString::to_string).unwrap_or_default();
+        let cause = causes::chain(error).last().map(ToString::to_string).unwrap_or_default();
+        return cause.replace("UnknownIssuer", "its CA is unknown; name the CA's certificate in SSL_CERT_FILE");
     };
     let code = response.and_then(|it| it.body()?.split_once("<Code>")?.1.split_once('<')).map(|(code, _)| code);
     let code = code.filter(|code| code.len() < 64 && code.bytes().all(|byte| byte.is_ascii_alphanumeric()));
@@ -160,7 +227,7 @@ pub(crate) fn reason(error: &Error) -> String {
         (_, Some("AuthorizationHeaderMalformed")) => "; check the region",
         (_, Some("InvalidObjectState")) => "; restore the objects from their archive storage class",
         (401 | 403, _) => "; check the S3 keys, and that they may list, read, write and delete there",
-        (404, _) => "; check that the bucket exists",
+        (_, Some("NoSuchBucket")) => "; check that the bucket exists",
         _ => "",
     };
     format!("the server responded with {status}{}{fix}", code.map(|code| format!(" ({code})")).unwrap_or_default())

@@ -1,6 +1,6 @@
 //! Writes one history: the chunks that the destination lacks, then the manifest, and then the deletions.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,7 @@ use crate::error::{BackupError, Result};
 use crate::history::{Entry, History};
 use crate::manifest::{self, Header, Line};
 use crate::segment::{BatchCheck, ChunkReader};
-use crate::store::Store;
+use crate::store::{Listed, Store};
 use crate::{Progress, expiry};
 
 const IN_FLIGHT_BYTES: usize = 2 * CHUNK_BYTES as usize;
@@ -24,12 +24,15 @@ pub const MEMORY_BYTES: usize = IN_FLIGHT_BYTES + 2 * CHUNK_BYTES as usize;
 const AUDIT_INTERVAL: Duration = Duration::from_secs(3600);
 /// A sweep reads every manifest, so it runs only this often within the retention time, but at least daily.
 const SWEEPS_PER_RETENTION: u32 = 24;
+const DAY: Duration = Duration::from_secs(86_400);
+const SWEEP_AFTER_FAILURE: Duration = Duration::from_secs(600);
 
 /// The uploaded part of a segment.
 #[derive(Default)]
 struct Uploaded {
     bytes: u64,
-    chunks: Vec<ChunkId>,
+    /// Each with its compressed size.
+    chunks: Vec<(ChunkId, u32)>,
     /// The state of the verification at the end of the last full chunk.
     check: BatchCheck,
 }
@@ -62,16 +65,19 @@ impl Uploader {
         &self.history
     }
 
-    /// Starts a backup. If there is any doubt, or `audits` is set, it forgets the segments with a missing chunk.
+    /// Starts a backup. If there is any doubt, or `audits` is set, it forgets the segments with a missing or truncated chunk.
     pub async fn begin(&mut self, history: &History, audits: bool) -> Result<()> {
         let is_continuous = self.last.take().is_some_and(|last| history.backups.last() == Some(&last));
-        self.store.create_directory().await?;
+        self.store.create_directory(&self.history).await?;
         if self.segments.is_empty() || is_continuous && !audits && self.audited.elapsed() < AUDIT_INTERVAL {
             return Ok(());
         }
-        let mut missing: HashSet<&ChunkId> = self.chunks().collect();
-        let found = |name: &str, _| {
-            if let Ok(id) = ChunkId::try_from(name) {
+        let stored = self.segments.values().flat_map(|segment| &segment.chunks);
+        let mut missing: HashMap<&ChunkId, u32> = stored.map(|(id, size)| (id, *size)).collect();
+        let found = |object: Listed| {
+            if let Ok(id) = ChunkId::try_from(&*object.name)
+                && missing.get(&id).is_some_and(|size| u64::from(*size) == object.bytes)
+            {
                 missing.remove(&id);
             }
         };
@@ -80,10 +86,10 @@ impl Uploader {
             let chunks = missing.len();
             tracing::warn!(
                 chunks,
-                "backup chunks were deleted, and are uploaded again; remove any rule that expires them"
+                "backup chunks were deleted or changed, and are uploaded again; remove any rule that expires them"
             );
         }
-        let lost = self.segments.iter().filter(|(_, it)| it.chunks.iter().any(|id| missing.contains(id)));
+        let lost = self.segments.iter().filter(|(_, it)| it.chunks.iter().any(|(id, _)| missing.contains_key(id)));
         for identity in lost.map(|(identity, _)| *identity).collect::<Vec<_>>() {
             self.segments.remove(&identity);
             self.may_have_chunks = true;
@@ -106,34 +112,43 @@ impl Uploader {
         let manifest = manifest::encode(header, cut.logs.iter().flat_map(|log| self.lines(log)))?;
         drop(cut);
         self.store.put(&entry.key(), manifest).await?;
+        // A proxy or a wrong endpoint may acknowledge what it does not store.
+        entry.header(&self.store).await?;
         (self.last, self.may_have_chunks, self.uploaded_bytes) = (Some(entry.clone()), false, 0);
         Ok(())
     }
 
-    /// Deletes expired backups and, from time to time, their chunks. After a failed backup it does so at once, because
+    /// Deletes expired backups and, from time to time, their chunks. After a failed backup it does so sooner, because
     /// the destination may be full.
     pub async fn expire(&mut self, mut history: History, retention: Duration) -> Result<()> {
         if expiry::expire(&self.store, &mut history, retention).await? && self.last.is_none() {
             self.swept = None;
         }
-        let interval = (retention / SWEEPS_PER_RETENTION).min(24 * AUDIT_INTERVAL);
+        let interval =
+            (retention / SWEEPS_PER_RETENTION).min(if self.last.is_some() { DAY } else { SWEEP_AFTER_FAILURE });
         if self.swept.is_none_or(|swept| swept.elapsed() >= interval) {
-            self.swept = expiry::sweep(&self.store, &history, self.chunks()).await?.then(Instant::now);
+            self.swept = expiry::sweep(&self.store, &history, retention, self.chunks()).await?.then(Instant::now);
         }
         Ok(())
     }
 
     fn chunks(&self) -> impl Iterator<Item = &ChunkId> {
-        self.segments.values().flat_map(|segment| &segment.chunks)
+        self.segments.values().flat_map(|segment| &segment.chunks).map(|(id, _)| id)
     }
 
     fn lines(&self, log: &CutLog) -> impl Iterator<Item = Line> {
         let (directory, topic_id) = (log.directory.clone(), log.topic_id.clone());
         let first = Line::Log { directory, topic_id, start: log.start, end: log.end, expires_at_ms: log.expires_at_ms };
-        std::iter::once(first).chain(log.segments.iter().map(|segment| Line::Segment {
-            base_offset: segment.base_offset,
-            bytes: segment.bytes,
-            chunks: self.segments.get(&segment.identity).map(|it| it.chunks.clone()).unwrap_or_default(),
+        std::iter::once(first).chain(log.segments.iter().map(|segment| {
+            Line::Segment {
+                base_offset: segment.base_offset,
+                bytes: segment.bytes,
+                chunks: self
+                    .segments
+                    .get(&segment.identity)
+                    .map(|it| it.chunks.iter().map(|(id, _)| *id).collect())
+                    .unwrap_or_default(),
+            }
         }))
     }
 
@@ -186,18 +201,20 @@ impl Uploader {
             transfer.cut.check()?;
             let (source, stored, length) = (segment.clone(), earlier_tail.next(), range.end - range.start);
             let read;
-            (read, reader) = spawn_blocking(move || (reader.read(&source, range, stored), reader)).await?;
+            (read, reader) =
+                spawn_blocking(move || (reader.read(&source, range, stored.map(|(id, _)| id)), reader)).await?;
             let (id, compressed) = read.map_err(|reason| match transfer.cut.check() {
                 Ok(()) => BackupError::Segment { log: log.directory.clone(), base_offset: segment.base_offset, reason },
                 Err(abandoned) => abandoned.into(),
             })?;
+            let size = compressed.as_ref().map(|it| it.len() as u32).or(stored.map(|(_, size)| size));
             if let Some(compressed) = compressed {
                 transfer.send(self.store.clone(), id.key(&self.history), compressed, self.may_have_chunks).await;
             }
             while let Some(bytes) = transfer.requests.try_join_next() {
                 self.uploaded_bytes += bytes??;
             }
-            known.chunks.push(id);
+            known.chunks.push((id, size.unwrap_or_default()));
             known.bytes += length;
             if length == CHUNK_BYTES {
                 known.check = reader.check;

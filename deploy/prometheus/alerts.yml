@@ -261,11 +261,18 @@ groups:
           summary: "Quotas keep delaying clients of {{ $labels.instance }}"
           description: "`pillion quota list` shows the quotas. Raise the one that is too low, or slow the client down."
       - alert: PillionBackupOverdue
-        expr: time() - pillion_backup_last_success_timestamp_seconds > 2 * pillion_backup_interval_seconds + 60
+        expr: abs(time() - pillion_backup_last_success_timestamp_seconds) > 2 * pillion_backup_interval_seconds + 60
         for: 10m
         labels: { severity: warning }
         annotations:
           summary: "pillion on {{ $labels.instance }} has no recent backup"
+          description: "The log and the web console give the cause."
+      - alert: PillionBackupProblems
+        expr: pillion_backup_problems > 0
+        for: 1h
+        labels: { severity: warning }
+        annotations:
+          summary: "Backups on {{ $labels.instance }} keep failing, do not expire, or cannot copy a slot"
           description: "The log and the web console give the cause."
       - alert: PillionBackupWalIncomplete
         expr: pillion_backup_wal_complete == 0

@@ -339,7 +339,8 @@ impl DataDirectory {
         anyhow!(
             "the data directory {} {state}, but replication slot {slot} has been used before. The likely cause is a \
              different working directory or --data-dir, or a lost volume. Start again with the previous data \
-             directory. If it is lost, see docs/operations.md#recover-a-lost-volume.\nDetails: {error}",
+             directory. If it is lost, empty this one and run `pillion restore`, or without a backup see \
+             docs/operations.md#recover-a-lost-volume.\nDetails: {error}",
             self.path.display()
         )
     }

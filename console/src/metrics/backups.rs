@@ -21,6 +21,7 @@ pub(super) fn write(exposition: &mut Exposition, backups: &Backups) {
         "The time between backups.",
         backups.interval_ms as f64 / 1000.0,
     );
+    exposition.gauge("pillion_backup_problems", "Errors and warnings of the last attempt.", backups.problems.len());
     exposition.counter("pillion_backup_failures_total", "Failed attempts.", backups.failures);
     exposition.counter(
         "pillion_backup_uploaded_bytes_total",

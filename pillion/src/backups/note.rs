@@ -11,6 +11,8 @@ pub(super) struct Note {
     pub(super) history: String,
     /// The number of the last attempt. It is stored before that attempt's manifest.
     pub(super) number: u64,
+    /// The destination and the number of the last backup that was stored.
+    pub(super) stored: Option<(String, u64)>,
     pub(super) began_ms: i64,
     /// The copies of the backup that was restored. They serve this history until it has its own.
     pub(super) inherited: Vec<SlotCopy>,
@@ -18,7 +20,13 @@ pub(super) struct Note {
 
 impl Note {
     pub(super) fn with_new_history(inherited: Vec<SlotCopy>) -> Self {
-        Self { history: format!("{:08x}", rand::random::<u32>()), number: 0, began_ms: now_ms(), inherited }
+        Self {
+            history: format!("{:08x}", rand::random::<u32>()),
+            number: 0,
+            stored: None,
+            began_ms: now_ms(),
+            inherited,
+        }
     }
 
     /// The stored note, or else that of a new history.

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail, ensure};
 use pillion_backup::{
-    BackupConfig, BackupError, Entry, FORMAT_VERSION, Header, History, Progress, Store, Uploader, now_ms,
+    BackupConfig, BackupError, Entry, FORMAT_VERSION, Header, History, Progress, Store, Uploader, histories, now_ms,
 };
 use pillion_broker::internal::backup::BackupSource;
 use pillion_cdc::internal::backup::SlotCopy;
@@ -89,22 +89,19 @@ impl Runner {
     async fn attempt(&mut self, request: Option<Request>) -> bool {
         let report = |update| drop(request.as_ref().map(|request| request.send_replace(update)));
         let mut result = self.back_up(request.is_some(), &|done, total| report(Update::Progress(done, total))).await;
-        if let (Err(error), Ok(taken)) = (self.clean_up().await, &mut result) {
-            taken.warnings.push(format!("old backups do not expire: {error:#}"));
+        let mut problems = Vec::new();
+        if let Err(error) = &result {
+            problems.push(format!("the backup failed: {error:#}"));
+            tracing::error!("{}", problems[0]);
         }
-        let (is_taken, problems, update) = match result {
-            Ok(taken) => {
-                let Taken { history, number, bytes, uploaded_bytes, warnings, .. } = &taken;
-                tracing::info!(history, number, bytes, uploaded_bytes, "backup is complete");
-                warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-                (true, warnings.clone(), Update::Done(taken))
-            }
-            Err(error) => {
-                let problem = format!("the backup failed: {error:#}");
-                tracing::error!("{problem}");
-                (false, vec![problem.clone()], Update::Failed(problem))
-            }
-        };
+        let expiry = self.clean_up().await.err().map(|error| format!("{error:#}"));
+        let expiry = expiry.filter(|error| problems.iter().all(|problem| !problem.ends_with(error)));
+        let mut warnings = result.as_mut().map(|taken| std::mem::take(&mut taken.warnings)).unwrap_or_default();
+        warnings.extend(expiry.map(|error| format!("old backups do not expire: {error}")));
+        warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        problems.extend(warnings.clone());
+        let update =
+            result.map_or_else(|_| Update::Failed(problems.join("\n")), |it| Update::Done(Taken { warnings, ..it }));
         update_backups(&self.watched, |status| {
             status.problems = problems;
             match &update {
@@ -112,12 +109,27 @@ impl Runner {
                 _ => status.failures += 1,
             }
         });
-        report(update);
-        is_taken
+        report(update.clone());
+        let Update::Done(Taken { history, number, bytes, uploaded_bytes, .. }) = update else { return false };
+        tracing::info!(history, number, bytes, uploaded_bytes, "backup is complete");
+        true
     }
 
     async fn back_up(&mut self, is_manual: bool, progress: Progress<'_>) -> Result<Taken> {
         let (mut note, history) = self.read_history().await?;
+        let url = self.store.destination().to_string();
+        if history.backups.is_empty() && self.lacks_last(&note, &history) && !is_manual {
+            bail!(
+                "the earlier backups are no longer at {url}; check that its volume is mounted. If they were deleted on \
+                 purpose, run `pillion backup now` to start again"
+            );
+        }
+        if self.source.note().is_none() && histories(&self.store).await.is_ok_and(|all| !all.is_empty()) {
+            tracing::warn!(
+                "{url} has backups of another data directory. If this one replaces a lost volume, stop pillion, empty the \
+                 directory and run `pillion restore`"
+            );
+        }
         note.number += 1;
         note.save(&self.source).await?;
         self.uploader.begin(&history, is_manual).await?;
@@ -125,7 +137,7 @@ impl Runner {
         // The copies come before the cut, so that none is ahead of its connector's progress in the cut.
         let copies = self.slots.copy(&note).await;
         let (pending, slots) = self.slots.begin_cut(&self.source, &copies).await?;
-        let entry = Entry { history: note.history, number: note.number, time_ms: now_ms(), is_manual };
+        let entry = Entry { history: note.history.clone(), number: note.number, time_ms: now_ms(), is_manual };
         let cut = pending.finish().await?;
         let mut header = Header {
             version: FORMAT_VERSION,
@@ -140,6 +152,8 @@ impl Runner {
         committed
             .ok()
             .context("the destination is too slow for the new data; the next attempt continues the upload")??;
+        note.stored = Some((url, note.number));
+        note.save(&self.source).await?;
         let (Entry { history, number, time_ms, .. }, Header { bytes, uploaded_bytes, .. }) = (entry, header);
         Ok(Taken { history, number, time_ms, bytes, uploaded_bytes, warnings: copies.warnings })
     }
@@ -149,8 +163,15 @@ impl Runner {
         if !self.source.is_leader() {
             return Ok(());
         }
-        let (_, history) = self.read_history().await?;
+        let (note, history) = self.read_history().await?;
+        // The chunks of a manifest that a faulty listing omits would look unused.
+        ensure!(!self.lacks_last(&note, &history), "the destination does not list the last backup");
         Ok(self.uploader.expire(history, self.config.retention).await?)
+    }
+
+    fn lacks_last(&self, note: &Note, history: &History) -> bool {
+        let stored = note.stored.as_ref().filter(|(url, _)| *url == self.store.destination().to_string());
+        history.backups.last().map(|newest| newest.number) < stored.map(|(_, number)| *number)
     }
 
     /// Lists this broker's backups, and keeps only the newest one's slot copies. The destination decides which that is,

@@ -1,5 +1,6 @@
 //! `pillion backup`: takes, lists and verifies backups.
 
+use std::collections::BTreeSet;
 use std::io::{self, Write};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -213,9 +214,10 @@ async fn list(flags: DestinationFlags) -> Result<()> {
 
 async fn verify(flags: DestinationFlags, selection: Selection, verifies_all: bool) -> Result<()> {
     let (store, _) = flags.open(None)?;
-    let all = histories(&store).await?;
+    let all = selection.histories(&store).await?;
     let (history, chosen) = selection.find(&store, &all)?;
     let (mut verifier, mut report) = (Verifier::default(), Report::new(flags.common.json));
+    let mut objects = BTreeSet::new();
     for entry in history.backups.iter().rev().filter(|entry| verifies_all || *entry == chosen) {
         let name = format!("backup {} of {}", entry.number, instant(entry.time_ms));
         let problems = verifier.verify(&store, entry, &progress_bar(name.clone(), BYTES)?).await?;
@@ -223,12 +225,18 @@ async fn verify(flags: DestinationFlags, selection: Selection, verifies_all: boo
             report.done(&format!("{name} is valid"), document(entry))?;
         } else if entry == chosen || pillion_backup::History::read(&store, &history.id).await?.backups.contains(entry) {
             // Otherwise it has expired in the meantime.
-            report.failed(document(entry), format!("{name} cannot be restored: {}", problems.join(", ")));
+            let mut document = document(entry);
+            document["problems"] = problems.clone().into();
+            report.failed(document, format!("{name} cannot be restored"));
+            objects.extend(problems.iter().map(|problem| format!("  {}\n", escaped(problem))));
         }
     }
     match report.finish() {
         Err(error) if !error.is::<io::Error>() => {
-            bail!("{error}\nDelete any damaged object and run `pillion backup now`, which uploads what is missing")
+            let objects = String::from_iter(objects);
+            bail!(
+                "{error}\n{objects}Delete any damaged object and run `pillion backup now`, which uploads what is missing"
+            )
         }
         finished => finished,
     }
@@ -243,12 +251,13 @@ pub(super) async fn check(layers: Layers) -> Option<(Verdict, String)> {
             return Ok(Some((Verdict::Warning, ON_HOLD.to_owned())));
         }
         let Some(store) = Store::open(&config)? else { return Ok(None) };
-        let (all, url) = (histories(&store).await?, store.destination());
+        let all = histories(&store).await.or_else(|error| error.is_damage().then(Vec::new).ok_or(error))?;
+        let url = store.destination();
         anyhow::Ok(Some(match all.last().and_then(|history| history.backups.last()) {
             None => (Verdict::Warning, format!("{url} has no backup yet")),
             Some(Entry { time_ms, history, .. }) => {
                 let newest = format!("the newest backup at {url} is from {}", instant(*time_ms));
-                match i128::from(now_ms() - time_ms) > 3 * config.interval.as_millis() as i128 + 60_000 {
+                match now_ms().abs_diff(*time_ms) > 3 * config.interval.as_millis() as u64 + 60_000 {
                     true => (Verdict::Warning, format!("{newest}, and the next is overdue; see the broker's log")),
                     false if all.len() > 1 => {
                         let fix =

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 
-use anyhow::{Result, anyhow};
+use anyhow::{Result, anyhow, bail};
 use clap::Args;
-use pillion_backup::{BackupError, Manifest, histories, now_ms};
+use pillion_backup::{BackupError, Manifest, now_ms};
 use pillion_broker::internal::backup::Restore;
 
 use super::backup::{BYTES, DestinationFlags, SelectionFlags, document, progress_bar};
@@ -42,6 +43,9 @@ pub(super) struct Arguments {
     data_dir: Option<PathBuf>,
     #[command(flatten)]
     selection: SelectionFlags,
+    /// Restore this partition without its records, if they are damaged; can be repeated
+    #[arg(long, value_name = "TOPIC-PARTITION")]
+    skip: Vec<String>,
 }
 
 impl Arguments {
@@ -52,9 +56,18 @@ impl Arguments {
     async fn restore(self) -> Result<()> {
         crate::allocator::fit_to(pillion_broker::MemoryBudget::detect());
         let (store, directory) = self.destination.open(self.data_dir)?;
-        let all = histories(&store).await?;
-        let (history, entry) = self.selection.selection().find(&store, &all)?;
-        let manifest = entry.manifest(&store).await.map_err(with_advice)?;
+        // The broker could not open root's files.
+        let owner = directory.metadata().map_or(0, |it| it.uid());
+        if owner != 0 && rustix::process::geteuid().is_root() {
+            bail!("{} belongs to user {owner}; run the command as that user, not as root", directory.display());
+        }
+        let selection = self.selection.selection();
+        let all = selection.histories(&store).await?;
+        let (history, entry) = selection.find(&store, &all)?;
+        let mut manifest = entry.manifest(&store).await.map_err(with_advice)?;
+        if let Some(unknown) = self.skip.iter().find(|partition| !manifest.skip(partition)) {
+            bail!("--skip {unknown} names no partition of a topic in the backup; write it like orders-0");
+        }
         let header = &manifest.header;
         let slots = serde_json::from_value(header.slots.clone().into())?;
         // Running clients may know the epoch of any later backup, also of one after an earlier restore.
@@ -65,7 +78,7 @@ impl Arguments {
         }
         let mut target = Restore::begin(&directory)?;
         let progress = progress_bar("restoring".to_owned(), BYTES)?;
-        pillion_backup::restore(&store, entry, &manifest, &mut target, &progress).await.map_err(with_advice)?;
+        pillion_backup::restore(&store, entry, &manifest, &mut target, &progress).await?;
         Restored { history: entry.history.clone(), number: entry.number, slots }.write(&directory)?;
         target.finish(&header.cluster_id, leader_epoch)?;
         drop(progress);

@@ -1,7 +1,7 @@
 //! Increments, expiry, and damage on either side.
 
 use std::fs;
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 
 use anyhow::Result;
 use pillion_test_kit::{Pillion, wait_for};
@@ -62,6 +62,7 @@ async fn a_damaged_or_missing_chunk_is_named_and_the_next_backup_replaces_it() -
     let (scene, content) = (Scene::new()?, random_lines(50));
     let broker = start(scene.broker("data")).await?;
     produce(&broker, &content).await?;
+    broker.cli("produce other").input("1\n").succeed().await?;
     let backup = now(&broker).json().await?;
     let chunk = scene.objects(&backup, "chunks").into_iter().max_by_key(|it| it.metadata().unwrap().len()).unwrap();
     let restore = scene.command("restore --data-dir restored");
@@ -76,6 +77,14 @@ async fn a_damaged_or_missing_chunk_is_named_and_the_next_backup_replaces_it() -
         }
     }
     assert!(scene.broker("restored").fail().await?.contains("pillion restore"), "the restore is unfinished");
+    assert!(restore.fail().await?.contains("cannot restore numbers-0"));
+    assert!(restore.clone().arg("--skip=numbers").fail().await?.contains("like orders-0"));
+    scene.command("restore --data-dir salvaged --skip numbers-0").succeed().await?;
+    let salvaged = scene.broker("salvaged").start().await?;
+    assert_eq!([consume(&salvaged, "numbers").await?, consume(&salvaged, "other").await?], ["", "1\n"]);
+
+    now(&broker).succeed().await?;
+    fs::File::options().write(true).open(&chunk)?.set_len(100)?;
     now(&broker).succeed().await?;
     scene.command("backup verify --all").succeed().await?;
     restore.succeed().await?;
@@ -130,5 +139,39 @@ async fn a_restore_warns_of_records_that_retention_will_delete() -> Result<()> {
     now(&broker).succeed().await?;
     let (_, _, warning) = scene.command("restore --data-dir restored").output().await?;
     assert!(warning.contains("records of numbers are older than retention.ms"), "{warning}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_destination_that_lists_no_backup_is_reported_and_loses_no_chunk() -> Result<()> {
+    let scene = Scene::new()?;
+    let mut broker = start(scene.broker("data")).await?;
+    produce(&broker, "1\n").await?;
+    let backup = now(&broker).json().await?;
+    broker.kill().await?;
+    let (chunks, manifest) = (scene.objects(&backup, "chunks"), scene.objects(&backup, "manifests").remove(0));
+    chunks.iter().try_for_each(|chunk| fs::File::open(chunk)?.set_modified(std::time::UNIX_EPOCH))?;
+    fs::rename(manifest.parent().unwrap(), scene.path("aside"))?;
+    broker.restart().await?;
+    assert!(broker.log_with("do not expire").await?.contains("the earlier backups are no longer at"));
+    assert_eq!(scene.objects(&backup, "chunks"), chunks);
+    fs::rename(scene.path("aside"), manifest.parent().unwrap())?;
+    broker.log_with("backup is complete").await?;
+    scene.command("backup verify --all").succeed().await.map(drop)
+}
+
+#[tokio::test]
+async fn a_shared_directory_keeps_backups_private_and_may_have_stray_files() -> Result<()> {
+    let scene = Scene::new()?;
+    fs::create_dir(scene.path("store"))?;
+    let broker = start(scene.broker("data")).await?;
+    let backup = now(&broker).json().await?;
+    let (history, manifest) = (files(&scene.path("store")).remove(0), scene.objects(&backup, "manifests").remove(0));
+    assert_eq!(history.metadata()?.mode() & 0o077, 0);
+    fs::create_dir(history.join("manifests/old"))?;
+    fs::copy(&manifest, history.join("manifests/old").join(manifest.file_name().unwrap()))?;
+    ["..", "chunks", "manifests"].iter().try_for_each(|folder| fs::write(history.join(folder).join("Icon\r"), ""))?;
+    assert_eq!(now(&broker).json().await?["history"], backup["history"]);
+    assert_eq!(scene.command("backup verify --all --json").json().await?.as_array().unwrap().len(), 3);
     Ok(())
 }
