@@ -191,13 +191,17 @@ impl Arguments {
         if !self.tables.is_empty() {
             layers.add_flag("--table", config::TABLE_INCLUDE_LIST, self.tables.join(","));
         }
-        // The stream keeps a row as it was written, so the developer could not correct it.
-        layers.add_default("on.error", "dead-letter");
+        layers.add_default("on.failure", "pause");
+        if layers.value("on.failure") == Some("pause") {
+            // The stream keeps a row as it was written, so the developer could not correct it.
+            layers.add_default("on.error", "dead-letter");
+        }
     }
 }
 
-/// Keeps every failure from ending the process, which would take the developer's database with it. Returns the
-/// connectors of the database `own`, and takes its subscriptions out of the configuration.
+/// Keeps failures from ending the process, which would take the developer's database with it, unless an outbox connector
+/// has `on.failure=stop`. Returns the connectors of the database `own`, and takes its subscriptions out of the
+/// configuration.
 fn supervised(configuration: &mut Configuration, own: &PostgresUrl) -> Result<(Vec<DevConnector>, Vec<Subscription>)> {
     let is_own = |url: &PostgresUrl| {
         (url.port(), url.database()) == (own.port(), own.database())
@@ -207,9 +211,12 @@ fn supervised(configuration: &mut Configuration, own: &PostgresUrl) -> Result<(V
     let named = configuration.named_connectors.iter_mut().map(|named| (&mut named.config, named.is_bootstrap_given));
     let mut connectors = Vec::new();
     for (config, is_bootstrap_given) in first.chain(named) {
+        let ends_process = config.on_failure == OnFailure::Stop && !config.capture.is_enabled();
         let is_taken_over = is_own(&config.postgres) && !config.capture.is_enabled() && configuration.arbiter.is_none();
-        config.on_failure = if is_taken_over { OnFailure::Stop } else { OnFailure::Pause };
-        connectors.extend(is_own(&config.postgres).then(|| DevConnector::new(config.clone(), !is_bootstrap_given)));
+        config.on_failure = if is_taken_over || ends_process { OnFailure::Stop } else { OnFailure::Pause };
+        connectors.extend(
+            is_own(&config.postgres).then(|| DevConnector::new(config.clone(), !is_bootstrap_given, ends_process)),
+        );
     }
     for subscription in &mut configuration.subscriptions {
         subscription.config.set("on.failure", "pause").map_err(anyhow::Error::msg)?;

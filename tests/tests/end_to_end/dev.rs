@@ -173,3 +173,12 @@ async fn a_polled_outbox_can_be_recreated() -> Result<()> {
     assert_eq!(dev.received_after_timer().await?, "1t");
     dev.stop().await
 }
+
+#[tokio::test]
+async fn an_explicit_on_failure_stop_still_ends_the_process_at_a_bad_row() -> Result<()> {
+    let mut dev = Dev::start("--set on.failure=stop").await?;
+    // PostgreSQL may be stopped before it responds.
+    let _ = dev.sql(&event("1").replace("'order'", "'order line'")).await;
+    assert_eq!(dev.running.ended().await?.code(), Some(1));
+    Ok(())
+}

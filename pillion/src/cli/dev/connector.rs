@@ -18,6 +18,8 @@ const UNREADABLE: [&str; 2] = ["has no column", "SQLSTATE 42704"];
 pub(super) struct DevConnector {
     pub(super) config: ConnectorConfig,
     uses_own_broker: bool,
+    /// Whether the developer has set `on.failure=stop`.
+    ends_process: bool,
     running: Option<(CancellationToken, JoinHandle<Result<(), ConnectorError>>)>,
     /// The schema's version and the number of failures at the last check.
     checked: (i64, u64),
@@ -26,8 +28,8 @@ pub(super) struct DevConnector {
 }
 
 impl DevConnector {
-    pub(super) fn new(config: ConnectorConfig, uses_own_broker: bool) -> Self {
-        Self { config, uses_own_broker, running: None, checked: (0, 0), restarted: (0, String::new()) }
+    pub(super) fn new(config: ConnectorConfig, uses_own_broker: bool, ends_process: bool) -> Self {
+        Self { config, uses_own_broker, ends_process, running: None, checked: (0, 0), restarted: (0, String::new()) }
     }
 
     /// Whether it has created its tables and slot, or cannot.
@@ -40,7 +42,7 @@ impl DevConnector {
     pub(super) fn take_over(&mut self, sidecar: &Sidecar) -> bool {
         let (config, now) = (&self.config, self.config.status.snapshot());
         let is_suspended = config.status.suspended_since_ms().is_some();
-        if config.on_failure == OnFailure::Pause || now.state != State::Stopped || is_suspended {
+        if self.ends_process || config.on_failure == OnFailure::Pause || now.state != State::Stopped || is_suspended {
             return false;
         }
         let config = &mut self.config;
