@@ -31,7 +31,7 @@ pub(crate) fn summary(connector: &WatchedConnector, watched: &Watched) -> Option
         let example = example.map(|(id, error)| format!(", such as {id}: {error}")).unwrap_or_default();
         problems.push(format!(
             "the outbox rejected {failed} of the scheduled events{example}. Delete them from {table}, or fix the cause \
-             and set their error to NULL"
+             and set their error to NULL, unless it says that they will be retried"
         ));
     }
     let (table, overdue_seconds) = (table.to_string(), overdue.as_secs_f64());

@@ -102,7 +102,7 @@ async fn rejected_and_overdue_scheduled_events_are_reported() -> Result<()> {
     until_metric(&pillion, r#"schedule_failed_events{connector="default"} 1"#).await?;
     until_metric(&pillion, r#"schedule_released_events_total{connector="default"} 1"#).await?;
 
-    let deny = "CREATE FUNCTION deny() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE insufficient_privilege; END';
+    let deny = "CREATE FUNCTION deny() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE disk_full; END';
         CREATE TRIGGER deny BEFORE INSERT ON outbox FOR EACH ROW EXECUTE FUNCTION deny()";
     database.batch_execute(&format!("{deny}; {insert}")).await?;
     until_metric(&pillion, r#"schedule_blocked{connector="default"} 1"#).await?;
