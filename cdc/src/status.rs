@@ -16,7 +16,7 @@ mod stream;
 mod tables;
 
 pub use schedule::{ScheduleStatus, schedule_status};
-pub(crate) use stream::{PAUSE_TIMEOUT, PauseRequest, SlotSession};
+pub(crate) use stream::{Acknowledged, PAUSE_TIMEOUT, PauseRequest, SlotSession};
 pub(crate) use tables::TableCounters;
 pub use tables::{StaleState, Staleness, TableOperation, TableSnapshot, TableSnapshotState, TableStatus};
 

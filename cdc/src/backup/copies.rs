@@ -41,7 +41,8 @@ pub struct RetainedCopy {
     pub history: String,
     /// The number of its backup.
     pub number: u64,
-    /// The WAL that it retains, including what the connector's slot retains too. It is 0 for a lost copy.
+    /// The WAL that it retains beyond the connector's slot, or all of it if that slot is missing or lost. It is 0 for
+    /// a lost copy.
     pub retained_bytes: u64,
     /// Whether PostgreSQL has invalidated it.
     pub is_lost: bool,
@@ -93,13 +94,17 @@ pub async fn drop_copy(config: &ConnectorConfig, name: &str) -> Result<(), SlotC
 
 pub(crate) async fn read(control: &Control, slot: &str) -> Result<Vec<RetainedCopy>, ControlError> {
     let query = "select slot_name::text from pg_replication_slots where database = current_database()";
-    let (server_lsn, mut copies) = (control.server_lsn().await?, Vec::new());
+    let end = match slot_state(control, slot).await?.filter(|own| !own.is_lost()).and_then(|own| own.restart) {
+        Some(restart) => restart,
+        None => control.server_lsn().await?,
+    };
+    let mut copies = Vec::new();
     for row in control.client().query(query, &[]).await? {
         let name: String = row.try_get(0)?;
         let Some((history, number)) = parse(slot, &name) else { continue };
         let Some(state) = slot_state(control, &name).await? else { continue };
         let is_lost = state.is_lost();
-        let retained_bytes = state.restart.filter(|_| !is_lost).map_or(0, |restart| server_lsn.bytes_since(restart));
+        let retained_bytes = state.restart.filter(|_| !is_lost).map_or(0, |restart| end.bytes_since(restart));
         copies.push(RetainedCopy { history: history.to_owned(), name, number, retained_bytes, is_lost });
     }
     copies.sort_by(|one, other| (&one.history, one.number).cmp(&(&other.history, other.number)));

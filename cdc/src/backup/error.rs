@@ -34,6 +34,16 @@ pub enum SlotCopyError {
         /// The session that holds it.
         holder: String,
     },
+    /// Another process polls the outbox under the connector's name.
+    #[error(
+        "{holder} is polling the outbox as {name}, so the original pillion may still be running. Stop it first; if its machine is down, end that process with pg_terminate_backend. To rehearse a restore, start without --resume-after-restore (resume.after.restore)"
+    )]
+    Polled {
+        /// The connector's `slot.name`.
+        name: String,
+        /// The session that holds the poller's lock.
+        holder: String,
+    },
     /// The URL leads to another server or database than at the time of the backup.
     #[error(
         "slot {slot} cannot be rewound because {reason}. Check postgres.url. If it is correct, add --adopt-slot to continue without the events since the backup"

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use pillion_trace_context::causes;
+use tokio::time::Instant;
 
 use super::copies::{self, SlotCopy, uses_slot};
 use super::error::{SlotCopyError, within};
@@ -17,11 +18,13 @@ use crate::progress::{Progress, RESTORE_GUIDE, SourceName, repair_advice};
 use crate::publish::{Cluster, KafkaCluster, Publisher};
 use crate::setup;
 use crate::source::Resume;
+use crate::source::polling::identity;
 
 /// Advancing a slot reads the WAL up to the new position.
 const TIMEOUT: Duration = Duration::from_secs(600);
-/// A walsender outlives its client by a moment.
+/// A session outlives its client by a moment.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
+const LOCK_CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The outcome of [`rewind_slot`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,16 +38,28 @@ pub enum Rewind {
 /// Rewinds the slot of a connector that has not started yet. `copies` are those of the restored backup's manifest.
 ///
 /// # Errors
-/// The slot is active, the URL leads to another server, or PostgreSQL or the broker fails.
+/// The slot or the poller's lock is held, the URL leads to another server, or PostgreSQL or the broker fails.
 pub async fn rewind_slot(config: &ConnectorConfig, copies: &[SlotCopy]) -> Result<Rewind, SlotCopyError> {
     if !uses_slot(config) {
+        within(TIMEOUT, require_no_poller(config).boxed()).await?;
         return Ok(Rewind::Gap(pruning_notice(config, "polls the outbox")));
     }
-    match within(TIMEOUT, rewind(config, copies).boxed()).await {
-        Err(SlotCopyError::OtherServer { reason, .. }) if config.adopt_slot || config.accept_timeline => {
-            Ok(gap(config, &reason))
+    within(TIMEOUT, rewind(config, copies).boxed()).await
+}
+
+/// A poller releases its lock for an instant at each renewal, so the lock has to be free twice in a row.
+async fn require_no_poller(config: &ConnectorConfig) -> Result<(), SlotCopyError> {
+    let control = Control::connect(&config.postgres).await?;
+    let (deadline, mut was_free) = (Instant::now() + RELEASE_TIMEOUT, false);
+    loop {
+        match identity::holder(control.client(), &config.slot).await? {
+            None if was_free => return Ok(()),
+            Some(holder) if Instant::now() >= deadline => {
+                return Err(SlotCopyError::Polled { name: config.slot.clone(), holder });
+            }
+            holder => was_free = holder.is_none(),
         }
-        outcome => outcome,
+        tokio::time::sleep(LOCK_CHECK_INTERVAL).await;
     }
 }
 
@@ -59,13 +74,16 @@ async fn rewind(config: &ConnectorConfig, copies: &[SlotCopy]) -> Result<Rewind,
         .filter(|copy| copy.slot == config.slot && copies::parse(&config.slot, &copy.name).is_some())
         .partition(|copy| copy.system_id == server.system_id);
     let copy = find_copy(&control, &own).await?;
-    let other_server = |reason| SlotCopyError::OtherServer { slot: config.slot.clone(), reason };
+    let other_server = |reason: String| match config.adopt_slot || config.accept_timeline {
+        true => Ok(gap(config, slot.as_ref(), &reason)),
+        false => Err(SlotCopyError::OtherServer { slot: config.slot.clone(), reason }),
+    };
     if let Some(other) = foreign.first().filter(|_| own.is_empty() && progress.is_none()) {
         let (was, is) = (&other.system_id, &server.system_id);
-        return Err(other_server(format!("the backup is of database system {was}, but the server is system {is}")));
+        return other_server(format!("the backup is of database system {was}, but the server is system {is}"));
     }
     if let Some(reason) = wrong_address(&control, slot.as_ref().or(copy.as_ref().map(|(_, state)| state))).await? {
-        return Err(other_server(reason));
+        return other_server(reason);
     }
     let published = match (config.delivery, &progress, &copy) {
         (Delivery::AtLeastOnce, _, Some((copy, _))) => Some(published_at_cut(copy, &server)),
@@ -73,7 +91,7 @@ async fn rewind(config: &ConnectorConfig, copies: &[SlotCopy]) -> Result<Rewind,
         (Delivery::ExactlyOnce, Some(progress), _) => Some(progress.slot_limit()),
         (Delivery::ExactlyOnce, None, _) => preflight::slot_made_at(&control, &config.source()).await?,
     };
-    let mut position = slot.filter(|slot| !slot.is_lost()).map(|slot| slot.confirmed_flush);
+    let mut position = slot.as_ref().filter(|slot| !slot.is_lost()).map(|slot| slot.confirmed_flush);
     let is_covered = |position: Option<Lsn>| position.is_some() && position <= published;
     if let Some((copy, _)) = copy.as_ref().filter(|(_, state)| !state.is_lost()) {
         if !is_covered(position) {
@@ -90,13 +108,14 @@ async fn rewind(config: &ConnectorConfig, copies: &[SlotCopy]) -> Result<Rewind,
     if is_covered(position) && progress.is_some_and(|progress| progress.is_read_from_table()) {
         tracing::warn!("{}", pruning_notice(config, "was in its initial snapshot"));
     }
-    Ok(match copy {
-        _ if is_covered(position) => Rewind::Complete,
-        None if own.is_empty() => gap(config, "the backup has no copy of it"),
-        None => gap(config, "the backup's copy of it is not on this server; only the newest backup's copy is kept"),
-        Some((copy, state)) if state.is_lost() => gap(config, &format!("its copy {} is invalidated", copy.name)),
-        Some(_) => gap(config, "the backup was taken before the connector had stored its start position"),
-    })
+    let cause = match copy {
+        _ if is_covered(position) => return Ok(Rewind::Complete),
+        None if own.is_empty() => "the backup has no copy of it",
+        None => "the backup's copy of it is not on this server; only the newest backup's copy is kept",
+        Some((copy, state)) if state.is_lost() => &format!("its copy {} is invalidated", copy.name),
+        Some(_) => "the backup was taken before the connector had stored its start position",
+    };
+    Ok(gap(config, slot_state(&control, &config.slot).await?.as_ref(), cause))
 }
 
 async fn inactive_slot(control: &Control, slot: &str) -> Result<Option<SlotState>, SlotCopyError> {
@@ -173,11 +192,18 @@ async fn advance(control: &Control, slot: &str, lsn: Lsn) -> Result<(), SlotCopy
     Ok(control.client().batch_execute(&statements).await?)
 }
 
-fn gap(config: &ConnectorConfig, cause: &str) -> Rewind {
+fn gap(config: &ConnectorConfig, slot: Option<&SlotState>, cause: &str) -> Rewind {
     let repair = repair_advice(config.capture.is_enabled());
-    let start = match config.delivery {
-        Delivery::ExactlyOnce if !config.adopt_slot => "Start once with --adopt-slot, then",
-        _ => "Once the connector is running,",
+    let command = if config.capture.is_enabled() { "cdc" } else { "outbox" };
+    let create = format!("create it with `pillion {command} init --apply`. Start once with --adopt-slot, then");
+    let start = match slot {
+        None => &format!("The slot does not exist, so first {create}"),
+        Some(slot) if slot.is_lost() => &format!(
+            "The slot is invalidated, so first run `SELECT pg_drop_replication_slot({})` and {create}",
+            literal(&config.slot)
+        ),
+        Some(_) if config.adopt_slot => "Once the connector is running,",
+        Some(_) => "Start once with --adopt-slot, then",
     };
     Rewind::Gap(format!(
         "slot {} cannot be rewound to the backup because {cause}. The topics lack what was published after the backup. {start} {repair}. See {RESTORE_GUIDE}",
@@ -188,7 +214,7 @@ fn gap(config: &ConnectorConfig, cause: &str) -> Rewind {
 /// For rows that are read from the table, which no slot retains.
 fn pruning_notice(config: &ConnectorConfig, activity: &str) -> String {
     format!(
-        "connector {} {activity}, so it reads the rows that the backup lacks from the table. Rows that were pruned or deleted since the backup cannot be recovered. Check the rest with `pillion outbox audit --repair`. See {RESTORE_GUIDE}",
+        "connector {} {activity}, so it reads the rows that the backup lacks from the table. Rows that were pruned or deleted since the backup cannot be recovered. Check the rest with `pillion outbox audit --repair`, adding `--since all` for an outbox without a time column. See {RESTORE_GUIDE}",
         config.slot
     )
 }

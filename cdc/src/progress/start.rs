@@ -9,7 +9,7 @@ use super::{Progress, SourceName};
 use crate::postgres::{Lsn, ServerIdentity};
 
 pub(crate) const RESTORE_GUIDE: &str = "docs/backups.md#restore-an-older-backup";
-const REPAIR_OUTBOX: &str = "publish the missing rows with `pillion outbox audit --repair` before the table is pruned (add --since if it reports them as unverifiable)";
+const REPAIR_OUTBOX: &str = "publish the missing rows with `pillion outbox audit --repair` before the table is pruned (if it reports them as unverifiable, add --since with a time, or `--since all` for an outbox without a time column)";
 
 /// What the operator has allowed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

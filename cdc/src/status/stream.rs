@@ -1,11 +1,11 @@
-//! The connector's hold on its slot, and requests to pause its stream, which backups need.
+//! The connector's hold on its slot, its acknowledged position, and requests to pause its stream, which backups need.
 
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::postgres::{PostgresUrl, ServerIdentity};
+use crate::postgres::{Lsn, PostgresUrl, ServerIdentity};
 use crate::progress::Progress;
 
 /// The longest wait for a stream to pause, and the longest pause.
@@ -23,14 +23,33 @@ pub(crate) struct SlotSession {
 /// A request to pause between two transactions.
 #[derive(Debug)]
 pub(crate) struct PauseRequest {
-    /// Gets the position once everything that was sent is acknowledged.
-    pub(crate) paused: oneshot::Sender<Progress>,
+    /// Signalled once everything that was sent is acknowledged.
+    pub(crate) paused: oneshot::Sender<()>,
     /// The requester closes it to end the pause.
     pub(crate) resume: oneshot::Receiver<()>,
 }
 
+/// The position before which the broker has acknowledged everything. It outlives its session.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Acknowledged {
+    system_id: String,
+    timeline: u32,
+    lsn: Lsn,
+    /// In a replica set, the leader epoch of the acknowledgements, and the member's current one.
+    term: Option<(i32, watch::Receiver<Option<i32>>)>,
+}
+
+impl Acknowledged {
+    /// The position, if it is of this server and its term has not ended. A later term's log may lack the records.
+    pub(crate) fn position(&self, system_id: &str, timeline: u32) -> Option<Lsn> {
+        let is_current = self.term.as_ref().is_none_or(|(epoch, current)| *current.borrow() == Some(*epoch));
+        (is_current && self.system_id == system_id && self.timeline == timeline).then_some(self.lsn)
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct StreamHandle {
+    acknowledged: Mutex<Acknowledged>,
     session: Mutex<Option<SlotSession>>,
     requests: mpsc::Sender<PauseRequest>,
     received: tokio::sync::Mutex<mpsc::Receiver<PauseRequest>>,
@@ -39,7 +58,7 @@ pub(crate) struct StreamHandle {
 impl Default for StreamHandle {
     fn default() -> Self {
         let (requests, received) = mpsc::channel(1);
-        StreamHandle { session: Mutex::default(), requests, received: received.into() }
+        StreamHandle { acknowledged: Mutex::default(), session: Mutex::default(), requests, received: received.into() }
     }
 }
 
@@ -50,6 +69,21 @@ impl StreamHandle {
 
     pub(crate) fn set_session(&self, session: SlotSession) {
         *self.session.lock() = Some(session);
+    }
+
+    pub(crate) fn acknowledged(&self) -> Acknowledged {
+        self.acknowledged.lock().clone()
+    }
+
+    pub(crate) fn set_acknowledged(&self, progress: &Progress) {
+        let mut acknowledged = self.acknowledged.lock();
+        acknowledged.system_id.clone_from(&progress.system_id);
+        (acknowledged.timeline, acknowledged.lsn) = (progress.timeline, progress.end_lsn);
+    }
+
+    /// Forgets the previous term's position. That term's connector must have stopped.
+    pub(crate) fn begin_term(&self, epoch: i32, leadership: watch::Receiver<Option<i32>>) {
+        *self.acknowledged.lock() = Acknowledged { term: Some((epoch, leadership)), ..Acknowledged::default() };
     }
 
     pub(crate) async fn request_pause(&self, request: PauseRequest) {

@@ -5,8 +5,11 @@ use std::time::Duration;
 use anyhow::Result;
 use pillion_cdc::checks::{Check, Verdict};
 use pillion_cdc::internal::backup::{Rewind, SlotCopyError, copy_slot, drop_copy, list_copies, pause, rewind_slot};
-use pillion_cdc::{ConnectorConfig, Delivery};
+use pillion_cdc::{Connector, ConnectorConfig, Delivery, SourceMode, State};
 use pillion_test_postgres::Server;
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
 
 use crate::findings::assert_says;
 use crate::recorder::Recorder;
@@ -175,5 +178,118 @@ async fn a_slot_on_a_standby_is_copied_and_rewound_there() -> Result<()> {
     running.stop().await?;
     assert_eq!(rewind_slot(&config, &[copy]).await?, Rewind::Complete);
     assert_eq!(published_up_to(&standby, 2).await?, [id(2)]);
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_connector_that_cannot_pause_is_rewound_to_its_acknowledged_position() -> Result<()> {
+    let server = Server::start().await?;
+    let (config, client) = (at_least_once(&server), server.connect().await?);
+    let (running, recorder) = stream(&config).await;
+    let mut blocked = copy_slot(&config, HISTORY, 1).await?;
+    insert(&client, "outbox", 1).await?;
+    until("the acknowledgement", || config.status.snapshot().rows_published == 1).await;
+    recorder.accept(false);
+    insert(&client, "outbox", 2).await?;
+    until("the second row", || config.status.snapshot().pending_commit_time_ms > 0).await;
+    let (timed_out, outdated) = tokio::join!(pause(&config), pause(&config));
+    recorder.accept(true);
+    until("the acknowledgement", || config.status.snapshot().rows_published == 2).await;
+    timed_out.finish(&mut blocked);
+    running.stop().await?;
+    let mut stopped = blocked.clone();
+    pause(&config).await.finish(&mut stopped);
+    outdated.finish(&mut stopped);
+
+    insert(&client, "outbox", 3).await?;
+    for (copy, first) in [(blocked, 2), (stopped, 3)] {
+        assert_eq!(rewind_slot(&config, &[copy]).await?, Rewind::Complete);
+        assert_eq!(published_up_to(&server, 3).await?, Vec::from_iter((first..=3).map(id)));
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn an_acknowledged_position_counts_only_in_its_leadership_term() -> Result<()> {
+    let (server, broker) = (Server::start().await?, TcpListener::bind("127.0.0.1:0").await?);
+    let bootstrap_servers = vec![broker.local_addr()?.to_string()];
+    let config = ConnectorConfig { bootstrap_servers, ..at_least_once(&server) };
+    // The member only tracks the terms. A connector with a recorder publishes in its place, with the same status.
+    config.status.suspend();
+    let (leadership, cancelled) = (watch::Sender::new(Some(1)), CancellationToken::new());
+    let member = Connector::run_while_leader(config.clone(), "pillion", leadership.subscribe(), cancelled.clone());
+    let member = tokio::spawn(member);
+    let until_state = async |state| until("the state", || config.status.snapshot().state == state).await;
+    until_state(State::Stopped).await;
+    let (running, recorder) = stream(&config).await;
+    let original = copy_slot(&config, HISTORY, 1).await?;
+    recorder.until_id(&insert(&server.connect().await?, "outbox", 1).await?).await;
+    until("the acknowledgement", || config.status.snapshot().rows_published == 1).await;
+    running.stop().await?;
+    let (mut raised, mut copy) = (original.clone(), original.clone());
+    pause(&config).await.finish(&mut raised);
+    assert_ne!(raised, original);
+
+    let interrupted = pause(&config).await;
+    leadership.send_replace(None);
+    interrupted.finish(&mut copy);
+    until_state(State::Standby).await;
+    leadership.send_replace(Some(3));
+    until_state(State::Stopped).await;
+    pause(&config).await.finish(&mut copy);
+    assert_eq!(copy, original);
+    cancelled.cancel();
+    Ok(member.await??)
+}
+
+#[tokio::test]
+async fn a_polling_connector_does_not_resume_beside_the_original() -> Result<()> {
+    let server = Server::start().await?;
+    let mut config = config(&server);
+    config.source_options.mode = SourceMode::Polling;
+    let running = start(config.clone(), &Recorder::default());
+    running.until_streaming().await;
+    config.adopt_slot = true;
+    assert!(matches!(rewind_slot(&config, &[]).await, Err(SlotCopyError::Polled { .. })));
+    running.stop().await?;
+    assert!(gap(&config).await?.contains("--since all"));
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_copy_is_not_charged_for_the_wal_that_the_slot_retains() -> Result<()> {
+    let server = Server::start().await?;
+    let (config, client, long) = (at_least_once(&server), server.connect().await?, server.connect().await?);
+    let (running, recorder) = stream(&config).await;
+    long.batch_execute("begin; select pg_logical_emit_message(true, 'filler', repeat('x', 2000000))").await?;
+    recorder.until_id(&insert(&client, "outbox", 1).await?).await;
+    copy_slot(&config, HISTORY, 1).await?;
+    assert!(list_copies(&config).await?[0].retained_bytes < 1_000_000);
+    running.stop().await?;
+    until_true(&client, "select not bool_or(active) from pg_replication_slots").await?;
+    client.batch_execute("select pg_drop_replication_slot('pillion')").await?;
+    assert!(list_copies(&config).await?[0].retained_bytes > 2_000_000);
+    Ok(())
+}
+
+async fn gap(config: &ConnectorConfig) -> Result<String> {
+    let Rewind::Gap(text) = rewind_slot(config, &[]).await? else { anyhow::bail!("there is no gap") };
+    Ok(text)
+}
+
+#[tokio::test]
+async fn the_advice_for_a_gap_begins_with_a_missing_or_invalidated_slot() -> Result<()> {
+    let server = Server::start_with(&["max_slot_wal_keep_size=0"]).await?;
+    let (config, client) = (at_least_once(&server), server.connect().await?);
+    assert!(gap(&config).await?.contains("first create it with `pillion outbox init --apply`. Start once"));
+    let mut tables = at_least_once(&server);
+    tables.set("capture", "tables")?;
+    assert!(gap(&tables).await?.contains("`pillion cdc init --apply`"));
+    init(&config).await?;
+    let text = gap(&config).await?;
+    assert!(text.contains("--since all") && !text.contains("init --apply"), "{text}");
+    client.batch_execute(&"select pg_switch_wal(); checkpoint;".repeat(3)).await?;
+    let text = gap(&config).await?;
+    assert!(text.contains("pg_drop_replication_slot") && text.contains("init --apply"), "{text}");
     Ok(())
 }

@@ -24,10 +24,20 @@ async fn it_is_released_at_its_bound_while_backups_fail_and_when_they_are_turned
     let mut failing = server.clone().set(["backup.url=/nonexistent/volume/backups"]).start().await?;
     failing.log_with("that its volume is mounted").await?;
     assert_ne!(copies(&database).await?.len(), 0);
-    database.batch_execute("SELECT pg_logical_emit_message(true, 'filler', repeat('x', 100000)) FROM generate_series(1, 50); CHECKPOINT").await?;
+    database
+        .batch_execute(
+            "SELECT pg_logical_emit_message(true, 'filler', repeat('x', 100000)) FROM generate_series(1, 50)",
+        )
+        .await?;
+    // The connector's slot releases WAL once it has confirmed a checkpoint's record of running transactions.
+    wait_for("the copy to be dropped", || async {
+        database.batch_execute("CHECKPOINT").await?;
+        until_confirmed(&database, insert(&database, 1..=1)).await?;
+        Ok(copies(&database).await?.is_empty().then_some(()))
+    })
+    .await?;
     failing.log_with("more than backup.slot.max.bytes").await?;
     wait_for("the metric", || async { Ok((failing.metric(COMPLETE).await? == 0.0).then_some(())) }).await?;
-    assert_eq!(copies(&database).await?, [""; 0]);
     failing.terminate().await?;
 
     let mut unbounded = start(scene.run("data", &postgres)).await?;

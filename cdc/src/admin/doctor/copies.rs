@@ -30,7 +30,7 @@ fn describe(copy: &RetainedCopy, has_slot: bool) -> (Verdict, String) {
     let subject = format!("{}, the slot's copy for backup {},", copy.name, copy.number);
     let retains = format!("{subject} retains {:.1} MiB of WAL", copy.retained_bytes as f64 / f64::from(1 << 20));
     let warning = match (copy.is_lost, has_slot) {
-        (false, true) => return (Verdict::Passed, retains),
+        (false, true) => return (Verdict::Passed, format!("{retains} beyond what the slot retains")),
         (true, true) => format!(
             "{subject} is invalidated, so a restore would lack the events since that backup. Run `pillion backup now`, and check max_slot_wal_keep_size and idle_replication_slot_timeout"
         ),

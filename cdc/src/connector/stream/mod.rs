@@ -99,6 +99,7 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
         let overlap = Overlap::of(&published, publisher.commit_time(), confirmed);
         let reader = Reader::start(session, overlap, &published, published_to);
         via.config.status.set_confirmed(published.end_lsn);
+        via.config.status.stream().set_acknowledged(&published);
         let mut writer = Writer::new(*via, publisher, broker, refusals, published);
         if is_adopted {
             writer.require_commit();
@@ -197,7 +198,7 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
             settled = self.settle_in_flight() => settled?,
             () = paused.closed() => return Ok(()),
         }
-        if paused.send(self.writer.committed().clone()).is_ok() {
+        if paused.send(()).is_ok() {
             let _ = tokio::time::timeout(PAUSE_TIMEOUT, resume).await;
         }
         Ok(())
@@ -296,6 +297,7 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
     fn settled(&mut self, settled: Settled) -> Result<(), Ended> {
         let Some(reached) = self.writer.settle(settled)? else { return Ok(()) };
         let (status, end_lsn) = (&self.via.config.status, reached.progress.end_lsn);
+        status.stream().set_acknowledged(&reached.progress);
         self.reader.confirm(end_lsn);
         status.set_confirmed(end_lsn);
         status.committed(&reached);

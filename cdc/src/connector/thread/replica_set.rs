@@ -36,6 +36,7 @@ pub(in crate::connector) async fn supervise(
         };
         tracing::info!(epoch, "this member is the leader, so the connector starts");
         config.kafka.leadership = Some(Leadership::new(replica_set, &config.slot, epoch));
+        config.status.stream().begin_term(epoch, leadership.clone());
         let stop = cancelled.child_token();
         let mut running = Box::pin(suspension::supervise(config.clone(), stop.clone()));
         tokio::select! {
