@@ -1,6 +1,7 @@
 //! The broker's part in backups: a consistent cut of its logs, and a data directory that is built from one.
 
 pub(crate) mod cut;
+mod epoch;
 mod fencing;
 pub(crate) mod restore;
 

@@ -1,7 +1,9 @@
 //! Consistent cuts of a running broker, and the data directories that are restored from them.
 
+mod groups;
 mod holding;
 mod model;
+mod repeating;
 mod restoring;
 
 use std::path::Path;
@@ -23,6 +25,9 @@ pub(crate) const EAGER: [(&str, &str); 4] = [
 ];
 pub(crate) const COMPACTED: [(&str, &str); 3] =
     [("cleanup.policy", "compact"), ("segment.ms", "2"), ("min.cleanable.dirty.ratio", "0.01")];
+
+/// The time of the restores, in 2027.
+const RESTORED_MS: i64 = 1_800_000_000_000;
 
 pub(crate) fn block_on<T>(future: impl Future<Output = T> + Send) -> T {
     tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime starts").block_on(future)
@@ -54,7 +59,11 @@ pub(crate) fn restore_to_directory(cut: &Cut) -> TempDir {
     directory
 }
 
-fn copy(cut: &Cut, mut restore: Restore, piece_bytes: usize) -> Result<(), RestoreError> {
+fn copy(cut: &Cut, restore: Restore, piece_bytes: usize) -> Result<(), RestoreError> {
+    write_logs(cut, restore, piece_bytes)?.finish_at(&cut.cluster_id, cut.leader_epoch, RESTORED_MS)
+}
+
+fn write_logs(cut: &Cut, mut restore: Restore, piece_bytes: usize) -> Result<Restore, RestoreError> {
     for log in &cut.logs {
         restore.add_log(&log.directory, log.topic_id.as_deref(), log.start, log.end)?;
         for segment in &log.segments {
@@ -64,5 +73,5 @@ fn copy(cut: &Cut, mut restore: Restore, piece_bytes: usize) -> Result<(), Resto
             bytes.chunks(piece_bytes).try_for_each(|piece| restore.write(piece))?;
         }
     }
-    restore.finish(&cut.cluster_id, cut.leader_epoch)
+    Ok(restore)
 }

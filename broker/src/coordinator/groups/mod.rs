@@ -13,6 +13,7 @@ mod any_group;
 pub(crate) mod coordinator;
 pub(crate) mod description;
 pub(crate) mod event;
+pub(crate) mod eviction;
 mod group;
 pub(crate) mod limits;
 mod member;

@@ -33,15 +33,15 @@ impl Catalogue {
         Ok(work(&*self.store.log()?))
     }
 
-    /// Moves a restored catalogue to a later epoch, and past the producer ids that the skipped epochs may have used. The note
-    /// is deleted, because it belongs to the original's backups. Blocks.
+    /// Moves a restored catalogue to a later epoch, and to random producer ids like a new one's, because the original and
+    /// other restores may have used any that follow from the backup. The note is deleted, because it belongs to the original's
+    /// backups. Blocks.
     pub(crate) fn restart_after_restore(&self, leader_epoch: i32) -> Result<(), CatalogueError> {
-        let counters = Counters::of(&self.store.entries.lock())?.in_epoch(leader_epoch);
-        let mut changes = counters.changes()?;
+        let next_producer_id = first_producer_id();
+        let mut changes = Counters { leader_epoch, next_producer_id: Some(next_producer_id) }.changes()?;
         changes.push((NOTE_KEY.to_owned(), None));
         self.store.set_leader_epoch(leader_epoch);
         self.write(changes)?;
-        let next_producer_id = counters.next_producer_id.unwrap_or_else(first_producer_id);
         *self.producer_ids.lock() = next_producer_id..next_producer_id;
         Ok(())
     }

@@ -11,8 +11,10 @@ use std::sync::Arc;
 use thiserror::Error;
 use uuid::Uuid;
 
-use super::fencing::fence_producers;
+use super::epoch::{restored_epoch, wait_for_next_tick};
+use super::fencing::{fence_members, fence_producers};
 use crate::clock::now_ms;
+use crate::coordinator::groups::coordinator::OFFSETS_TOPIC;
 use crate::coordinator::transactions::coordinator::TRANSACTIONS_TOPIC;
 use crate::metadata::catalogue::{CATALOGUE_ID, Catalogue, CatalogueError};
 use crate::metadata::checkpoints::{self, LOG_STARTS};
@@ -22,8 +24,6 @@ use crate::storage::disk::{Disk, Entry, OpenFiles, RealDisk, residency};
 use crate::storage::log::{Log, LogError, Opening, RestoringLog};
 use crate::storage::names::{CATALOGUE_DIRECTORY, KAFKA_EPOCHS, RECOVERY_POINTS, partition_of};
 
-/// The leader epochs that the original may have used after its newest backup.
-const SKIPPED_EPOCHS: i32 = 10_000;
 const UNSYNCED_BYTES_MAX: u64 = 16 << 20;
 /// The kernel is asked to write this much or more at once, so that the disk works while the caller fetches more.
 const WRITE_BACK_BYTES_MIN: usize = 256 << 10;
@@ -54,7 +54,7 @@ pub enum RestoreError {
     /// The disk failed.
     #[error("cannot write to {}", .0.display())]
     Io(PathBuf, #[source] io::Error),
-    /// The restored catalogue or transaction state cannot be used.
+    /// The restored catalogue, group state or transaction state cannot be used.
     #[error("cannot update the restored metadata")]
     Metadata(#[from] CatalogueError),
 }
@@ -79,6 +79,7 @@ pub struct Restore {
     logs: BTreeMap<String, RestoredLog>,
     current: Option<RestoringLog>,
     unsynced_bytes: u64,
+    began_ms: i64,
     _lock: Box<dyn Send + Sync>,
 }
 
@@ -114,7 +115,15 @@ impl Restore {
         leftovers(&*disk, &root)?.iter().try_for_each(|entry| disk.remove(&entry.path)).map_err(failed)?;
         restoring::begin(&*disk, &root).map_err(failed)?;
         let files = Arc::new(OpenFiles::new(disk, OPEN_FILES_MAX));
-        Ok(Self { root, files, logs: BTreeMap::new(), current: None, unsynced_bytes: 0, _lock: lock })
+        Ok(Self {
+            root,
+            files,
+            logs: BTreeMap::new(),
+            current: None,
+            unsynced_bytes: 0,
+            began_ms: now_ms(),
+            _lock: lock,
+        })
     }
 
     /// Ends the previous log, and begins the next.
@@ -176,23 +185,31 @@ impl Restore {
     }
 
     /// Makes the directory a single node's, durably. It takes the node id of its first start. `newest_leader_epoch` is the
-    /// latest epoch in any backup of the original.
+    /// latest epoch in any backup of the original. A quick restore waits up to two seconds, so that the next gets a higher epoch.
     ///
     /// # Errors
     /// [`RestoreError`].
-    pub fn finish(mut self, cluster_id: &str, newest_leader_epoch: i32) -> Result<(), RestoreError> {
+    pub fn finish(self, cluster_id: &str, newest_leader_epoch: i32) -> Result<(), RestoreError> {
+        let began_ms = self.began_ms;
+        self.finish_at(cluster_id, newest_leader_epoch, began_ms).map(|()| wait_for_next_tick(began_ms))
+    }
+
+    /// As [`Restore::finish`], with the caller's clock and without waiting.
+    ///
+    /// # Errors
+    /// [`RestoreError`].
+    pub fn finish_at(mut self, cluster_id: &str, newest_leader_epoch: i32, began_ms: i64) -> Result<(), RestoreError> {
         self.end_log()?;
         let invalid = |what: &str| RestoreError::Invalid(what.to_owned());
         let meta = restoring::meta(cluster_id).ok_or_else(|| invalid("its cluster id is malformed"))?;
         self.logs.remove(CATALOGUE_DIRECTORY).ok_or_else(|| invalid("it has no catalogue"))?;
         let catalogue = Catalogue::open(&self.files, &self.root, true)?;
-        let leader_epoch = catalogue.begin_leader_epoch(true)?.max(newest_leader_epoch);
-        if leader_epoch > i32::MAX - 2 * SKIPPED_EPOCHS {
-            return Err(invalid("its leader epoch is too large"));
-        }
-        catalogue.restart_after_restore(leader_epoch + SKIPPED_EPOCHS)?;
+        let newest = catalogue.begin_leader_epoch(true)?.max(newest_leader_epoch);
+        let leader_epoch = restored_epoch(newest, began_ms).ok_or_else(|| invalid("its leader epoch is too large"))?;
+        catalogue.restart_after_restore(leader_epoch)?;
         self.check_topics(&catalogue)?;
-        self.fence_transactions(&catalogue, leader_epoch + SKIPPED_EPOCHS)?;
+        self.append_to(TRANSACTIONS_TOPIC, |log| fence_producers(log, &catalogue, leader_epoch))?;
+        self.append_to(OFFSETS_TOPIC, |log| fence_members(log, leader_epoch))?;
         catalogue.close()?;
         let offsets = self.logs.iter().filter_map(|(directory, log)| {
             let ((topic, index), log_start_offset) = (partition_of(directory)?, Some(log.start));
@@ -214,9 +231,14 @@ impl Restore {
         Ok(())
     }
 
-    fn fence_transactions(&mut self, catalogue: &Catalogue, leader_epoch: i32) -> Result<(), CatalogueError> {
-        let has_transactions = |name: &str| partition_of(name).is_some_and(|(topic, _)| topic == TRANSACTIONS_TOPIC);
-        for (directory, restored) in self.logs.iter_mut().filter(|(directory, _)| has_transactions(directory)) {
+    /// Calls `append` with each log of a topic.
+    fn append_to(
+        &mut self,
+        topic: &str,
+        append: impl Fn(&mut Log) -> Result<(), CatalogueError>,
+    ) -> Result<(), CatalogueError> {
+        let is_of_topic = |directory: &str| partition_of(directory).is_some_and(|(name, _)| name == topic);
+        for (directory, restored) in self.logs.iter_mut().filter(|(directory, _)| is_of_topic(directory)) {
             let opening = Opening {
                 clean: true,
                 recovery_point: restored.end,
@@ -227,7 +249,7 @@ impl Restore {
             };
             let (files, path) = (Arc::clone(&self.files), self.root.join(directory));
             let mut log = Log::open(files, &path, restored.topic_id, Arc::default(), opening)?;
-            fence_producers(&mut log, catalogue, leader_epoch)?;
+            append(&mut log)?;
             log.prepare_close(true)?;
             restored.end = log.next_offset();
         }

@@ -79,12 +79,12 @@ fn epochs_and_producer_ids_are_not_reused_and_the_note_is_not_inherited() {
     block_on(broker.backups().set_note(Some("history".to_owned()))).unwrap();
     let before = producer_id(&mut broker.client());
     let mut cut = take_cut(&broker.backups());
-    cut.leader_epoch = 5;
+    cut.leader_epoch = 1_000_000_000;
     restore_to_disk(&cut, &disk).unwrap();
     let restored = start_on(&disk, &[]);
     let found = metadata(&mut restored.client(), &["t"]);
-    assert_eq!((found.cluster_id, found.topics[0].partitions[0].leader_epoch), (Some(cut.cluster_id), 10_005));
-    assert!(producer_id(&mut restored.client()) > before + (1 << 32));
+    assert_eq!((found.cluster_id, found.topics[0].partitions[0].leader_epoch), (Some(cut.cluster_id), 1_000_010_000));
+    assert!(producer_id(&mut restored.client()).abs_diff(before) >= 1 << 20);
     assert_eq!([broker.backups().note(), restored.backups().note()], [Some("history".to_owned()), None]);
     assert_eq!(produce(&mut restored.client(), "t", 0, batch(&["next"])).base_offset, 4);
 }

@@ -97,7 +97,7 @@ fn a_commit_of_a_generation_in_a_group_that_does_not_exist_is_refused_as_the_ver
     commit.waiter = harness.waiter();
     commit.knows_group_id_not_found = false;
     let waiter = harness.commit_with(commit);
-    assert_eq!(harness.commit_results(waiter), Some(vec![ErrorCode::IllegalGeneration]));
+    assert_eq!(harness.commit_results(waiter), Some(vec![ErrorCode::UnknownMemberId]));
 }
 
 #[test]
