@@ -8,7 +8,9 @@ import statistics
 import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
+from tempfile import TemporaryDirectory
 
 sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "peers"))
 
@@ -35,7 +37,7 @@ def evict(directory):
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
-def latencies(connection, side, is_over):
+def latencies(connection, is_over):
     """Produces a record of 1 kB every 2 ms, with acks=all."""
     record, times = random_batch(1, 1000), []
     while not is_over() or len(times) < 2:
@@ -43,8 +45,33 @@ def latencies(connection, side, is_over):
         produce(connection, "small", 0, record, 1, in_flight=1)
         times.append((time.monotonic() - started) * 1000)
         time.sleep(0.002)
-    yield "Produce latency during a full backup, p50 (ms)", side, statistics.median(times)
-    yield "Produce latency during a full backup, p99 (ms)", side, statistics.quantiles(times, n=100)[-1]
+    return {"p50": statistics.median(times), "p99": statistics.quantiles(times, n=100)[-1]}
+
+
+@contextmanager
+def backed_up(program, folder, store):
+    """Yields a broker, a connection to it, and the command that takes a backup."""
+    settings = {"backup.url": store, "backup.interval.ms": 86400000, "ui.listen": "127.0.0.1:0"}
+    with pillion_broker(program, folder, settings) as broker, Connection(broker.port) as connection:
+        wait_for("the first backup", lambda: list(store.glob("*/manifests/*")))
+        for topic in ("large", "small"):
+            create_topic(connection, topic, 1)
+        yield broker, connection, [program, "backup", "now", "--json", "--data-dir", folder / "data"]
+
+
+def full_backup(connection, now, megabytes, place):
+    """Yields the produce latencies before and during a backup, and returns its rate."""
+    produce(connection, "large", 0, MEGABYTE, megabytes)
+    evict(now[-1])
+    end = time.monotonic() + 5
+    sides = {"no backup": latencies(connection, lambda: time.monotonic() > end)}
+    with ThreadPoolExecutor() as pool:
+        backup = pool.submit(seconds, now)
+        sides["pillion"] = latencies(connection, backup.done)
+    for side, figures in sides.items():
+        for name, value in figures.items():
+            yield f"Produce latency during a full backup to {place}, {name} (ms)", side, value
+    return megabytes / backup.result()
 
 
 def increment(connection, now):
@@ -56,20 +83,9 @@ def increment(connection, now):
 
 def one_round(limited, folder, megabytes):
     data, store, copy = folder / "data", folder / "store", folder / "copy"
-    now = [limited, "backup", "now", "--json", "--data-dir", data]
-    settings = {"backup.url": store, "backup.interval.ms": 86400000, "ui.listen": "127.0.0.1:0"}
-    with pillion_broker(limited, folder, settings) as broker, Connection(broker.port) as connection:
-        wait_for("the first backup", lambda: list(store.glob("*/manifests/*")))
-        for topic in ("large", "small"):
-            create_topic(connection, topic, 1)
+    with backed_up(limited, folder, store) as (broker, connection, now):
         yield from ((what, "an empty log", value) for what, value in increment(connection, now).items())
-        produce(connection, "large", 0, MEGABYTE, megabytes)
-        evict(data)
-        end = time.monotonic() + 5
-        yield from latencies(connection, "no backup", lambda: time.monotonic() > end)
-        with ThreadPoolExecutor() as pool:
-            backup = pool.submit(seconds, now)
-            yield from latencies(connection, "pillion", backup.done)
+        stored = yield from full_backup(connection, now, megabytes, "the same disk")
         yield from ((what, "pillion", value) for what, value in increment(connection, now).items())
         yield "Peak resident memory (MB)", "pillion", peak_megabytes(broker)
     evict(data)
@@ -79,7 +95,7 @@ def one_round(limited, folder, megabytes):
         shutil.rmtree(directory)
     evict(store)
     restored = total / seconds([limited, "restore", store, "--data-dir", data])
-    for what, rate in (("Full backup (MB/s)", megabytes / backup.result()), ("Restore (MB/s)", restored)):
+    for what, rate in (("Full backup (MB/s)", stored), ("Restore (MB/s)", restored)):
         yield what, "pillion", rate
         yield what, "cp and sync", copied
 
@@ -88,6 +104,13 @@ def measurements(arguments):
     for _ in range(arguments.rounds):
         with scratch_folder() as folder, memory_limited(arguments.pillion.resolve(), folder) as limited:
             yield from one_round(limited, folder, arguments.megabytes)
+        # A tmpfs stands for another device. Its pages would count against a cgroup.
+        with (
+            scratch_folder() as folder,
+            TemporaryDirectory(dir="/dev/shm") as store,
+            backed_up(arguments.pillion.resolve(), folder, Path(store)) as (_, connection, now),
+        ):
+            yield from full_backup(connection, now, 1000, "a tmpfs")
 
 
 if __name__ == "__main__":

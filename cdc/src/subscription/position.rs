@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::error::{Result, SubscriptionError};
 
-/// A restore from a backup raises the leader epoch by about twice this, and an election by one.
+/// A restore from a backup raises the leader epoch by at least twice this, and an election by one.
 const RESTORE_EPOCHS: i32 = 5000;
 
 /// A row of the offsets table.

@@ -17,7 +17,7 @@ use crate::backups::restored::Restored;
 
 const NEXT_STEPS: &str = "\
 If it replaces the original:
-  1. Stop the Kafka clients that keep their own offsets, because new records will reuse them.
+  1. Stop your Kafka clients, because new records will reuse the offsets that they have seen.
   2. Start pillion once with --resume-after-restore.
   3. A connector in a separate `pillion cdc` does not publish its later events again. Repair its
      topics as in docs/backups.md#restore-an-older-backup.";
