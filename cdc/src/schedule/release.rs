@@ -117,7 +117,7 @@ BEGIN
                      LIMIT pillion.size FOR UPDATE SKIP LOCKED);
       has_more := cardinality(batch) = size;
       EXIT WHEN cardinality(batch) = 0;
-      PERFORM set_config('lock_timeout', CASE WHEN attempt = 1 AND {may_wait} THEN '50ms' ELSE '2ms' END, true);
+      PERFORM set_config('lock_timeout', CASE WHEN attempt = 1 THEN usual_timeout ELSE '2ms' END, true);
       {move_rows} INTO inserted, published;
       PERFORM set_config('lock_timeout', usual_timeout, true);
       IF inserted <> cardinality(batch) THEN
@@ -132,6 +132,7 @@ BEGIN
       IF batch IS NULL OR SQLSTATE ~ '{GENERAL_ERRORS}' THEN
         RAISE;
       ELSIF attempt = 1 THEN
+        {lock_outbox}
         EXECUTE 'EXPLAIN ' || {move_no_rows};
       ELSIF cardinality(batch) > 1 THEN
         size := (cardinality(batch) + 1) / 2;
@@ -155,12 +156,21 @@ END",
                  AND seq > coalesce(pillion.last_failed, {seq}) ORDER BY seq"
             ),
         },
-        may_wait = matches!(rows, Rows::Waiting),
+        lock_outbox = lock_outbox(plan),
         move_rows = move_rows(plan, "pillion.batch"),
         move_no_rows = literal(&move_rows(plan, "'{}'")),
         record_error = record_error(plan),
         lock_publication = lock_publication(config, plan),
         is_current = plan.is_current,
+    )
+}
+
+/// A locked partition is not a row's fault, so all events wait for it and keep their order. EXPLAIN locks no partition.
+fn lock_outbox(plan: &Plan) -> String {
+    let outbox = plan.outbox.name().quoted();
+    format!(
+        "IF SQLSTATE = '55P03' AND has_table_privilege({}, 'INSERT') THEN LOCK {outbox} IN ROW EXCLUSIVE MODE; END IF;",
+        literal(&outbox)
     )
 }
 

@@ -166,7 +166,8 @@ impl<'a> Delivery<'a> {
     /// If these are all the records of the poll (`is_whole`), the positions also pass the markers that follow them.
     async fn write(&mut self, records: &[(usize, &ConsumedRecord)], is_whole: bool) -> Result<Counts> {
         let is_large = records.iter().map(|(_, record)| record_bytes(record)).sum::<usize>() > LARGE_BATCH_BYTES;
-        let temporary = if is_large { Some(Database::connect(self.config).await?) } else { None };
+        let temporary =
+            if is_large { Some(self.reader.outside_turn(Database::connect(self.config)).await?) } else { None };
         if is_large {
             self.reader.take_turn().await;
         }
@@ -183,7 +184,8 @@ impl<'a> Delivery<'a> {
             position.last_hash = Some(record_anchor(record));
         }
         let moved: Vec<_> = last_records.keys().map(|index| &self.partitions[*index].position).collect();
-        let delivered = self.store.deliver(batch, &moved, temporary.as_ref()).await? as u64;
+        let request = self.store.deliver(batch, &moved, temporary.as_ref());
+        let delivered = if is_large { request.await? } else { self.reader.outside_turn(request).await? } as u64;
         Ok(Counts { delivered, duplicates: records.len() as u64 - delivered })
     }
 

@@ -63,6 +63,18 @@ impl Reader {
         }
     }
 
+    /// Runs a request that needs no turn. If the database is slow, the turn passes to the other subscriptions meanwhile.
+    pub(super) async fn outside_turn<T>(&mut self, request: impl Future<Output = T>) -> T {
+        let mut request = std::pin::pin!(request);
+        if let Some((_, since)) = &self.turn {
+            match tokio::time::timeout_at(*since + TURN_DURATION, &mut request).await {
+                Ok(response) => return response,
+                Err(_) => self.end_turn(),
+            }
+        }
+        request.await
+    }
+
     pub(super) fn end_turn(&mut self) {
         set_soft_limits(&mut self.consumer, limits(self.record_bytes_max.min(BATCH_BYTES), SMALL_DECODER_BYTES));
         self.turn = None;

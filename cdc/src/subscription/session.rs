@@ -124,6 +124,7 @@ impl Session<'_> {
         let (mut room, mut delay) = (0, FULL_DELAY_MIN);
         while !self.topics_changed.is_cancelled() {
             if room == 0 {
+                delivery.rest();
                 room = self.config.pending_max.saturating_sub(self.database.value(&count).await?);
             }
             let state = match room {
@@ -132,7 +133,6 @@ impl Session<'_> {
                 _ => SubscriptionState::Delivering,
             };
             if room == 0 {
-                delivery.rest();
                 sleep(delay).await;
                 delay = CHECK_INTERVAL.min(delay * 2);
             } else {
@@ -152,6 +152,7 @@ impl Session<'_> {
                 }
             }
             if flushed.elapsed() >= CHECK_INTERVAL {
+                delivery.rest();
                 let offsets = delivery.flush().await?.map(committed).collect();
                 (*self.offsets.lock(), flushed) = (offsets, Instant::now());
             }

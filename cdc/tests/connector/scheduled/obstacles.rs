@@ -64,6 +64,38 @@ async fn a_locked_outbox_fails_no_row() -> Result<()> {
 }
 
 #[tokio::test]
+async fn a_locked_partition_fails_no_row() -> Result<()> {
+    let sql = format!(
+        "create table outbox ({COLUMNS}) partition by hash (id);
+        create table part partition of outbox for values with (modulus 1, remainder 0)"
+    );
+    let scene = Scene::start(&sql, &[]).await?;
+    let other = scene.server.connect().await?;
+    other.batch_execute("begin; lock part in share mode").await?;
+    scene.sql(&due(1)).await?;
+    until_blocked(&scene.running.status, "lock timeout").await;
+    assert_eq!(count(&scene.client, "scheduled_events where error is null").await?, 1);
+    other.batch_execute("commit").await?;
+    scene.until_published(1).await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_release_queues_for_a_lock_that_writers_contend_for() -> Result<()> {
+    // The trigger stands for a lock that is always granted after 200 ms.
+    let sql = format!(
+        "create table outbox ({COLUMNS});
+        create function queue() returns trigger language plpgsql as $$ begin
+            if current_setting('lock_timeout')::interval < '200ms' then raise lock_not_available; end if; return new; end $$;
+        create trigger queue before insert on outbox for each row execute function queue()"
+    );
+    let scene = Scene::start(&sql, &[]).await?;
+    scene.sql(&due(1)).await?;
+    scene.until_published(1).await;
+    Ok(())
+}
+
+#[tokio::test]
 async fn the_outbox_cannot_leave_the_publication_while_a_release_commits() -> Result<()> {
     // The release's commit waits for a standby that does not exist.
     let server = Server::start_with(&["synchronous_standby_names=absent", "synchronous_commit=local"]).await?;
