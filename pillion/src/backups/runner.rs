@@ -34,6 +34,8 @@ pub(super) struct Runner {
     slots: Arc<Slots>,
     watched: Watched,
     uploader: Uploader,
+    /// Set if expiry was skipped, as it always is on a server that lists new objects late.
+    owes_expiry: bool,
 }
 
 impl Runner {
@@ -45,7 +47,7 @@ impl Runner {
         watched: Watched,
     ) -> Self {
         let uploader = Uploader::new(store.clone(), String::new());
-        Self { config, store, source, slots, watched, uploader }
+        Self { config, store, source, slots, watched, uploader, owes_expiry: false }
     }
 
     pub(super) async fn run(mut self, mut requests: mpsc::Receiver<Request>) {
@@ -88,6 +90,10 @@ impl Runner {
     /// Takes one backup, expires old ones, reports the result, and returns whether the backup succeeded.
     async fn attempt(&mut self, request: Option<Request>) -> bool {
         let report = |update| drop(request.as_ref().map(|request| request.send_replace(update)));
+        if self.owes_expiry {
+            // The one after the backup reports an error that lasts.
+            let _ = self.clean_up().await;
+        }
         let mut result = self.back_up(request.is_some(), &|done, total| report(Update::Progress(done, total))).await;
         let mut problems = Vec::new();
         if let Err(error) = &result {
@@ -165,7 +171,8 @@ impl Runner {
         }
         let (note, history) = self.read_history().await?;
         // The chunks of a manifest that a faulty listing omits would look unused.
-        ensure!(!self.lacks_last(&note, &history), "the destination does not list the last backup");
+        self.owes_expiry = self.lacks_last(&note, &history);
+        ensure!(!self.owes_expiry, "the destination does not list the last backup");
         Ok(self.uploader.expire(history, self.config.retention).await?)
     }
 

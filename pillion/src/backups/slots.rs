@@ -197,7 +197,9 @@ impl Connector {
             if is_foreign && has_room && !kept.contains(&&copy.history) {
                 kept.push(&copy.history);
             }
-            let is_kept = is_foreign && kept.contains(&&copy.history);
+            // A faulty or delayed listing may omit the last backup.
+            let is_last = copy.history == note.history && note.stored.as_ref().is_some_and(|it| it.1 == copy.number);
+            let is_kept = is_last || is_foreign && kept.contains(&&copy.history);
             if !is_kept && Some(&copy.name) != first && !self.is_current(&copy.name) {
                 drop_copy(&self.config, &copy.name).await?;
             }

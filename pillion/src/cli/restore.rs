@@ -87,7 +87,9 @@ impl Arguments {
         let older = "this is not the newest backup, so connectors cannot publish the later events by themselves; see \
                      docs/backups.md#restore-an-older-backup";
         let older = (!is_newest && !header.slots.is_empty()).then(|| older.to_owned());
-        let warnings: Vec<String> = older.into_iter().chain(retention_warning(&manifest)).collect();
+        let skipped = "the skipped records are gone; publish them again with `pillion outbox republish` or `pillion cdc snapshot`";
+        let skipped = self.skip.first().map(|_| skipped.to_owned());
+        let warnings: Vec<String> = older.into_iter().chain(skipped).chain(retention_warning(&manifest)).collect();
         let (mut out, directory) = (io::stdout().lock(), directory.display().to_string());
         if self.destination.common.json {
             let mut document = document(entry);

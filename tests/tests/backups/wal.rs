@@ -63,3 +63,18 @@ async fn the_earlier_copy_serves_a_backup_that_finds_no_free_slot() -> Result<()
     scene.command("restore --data-dir data").succeed().await?;
     assert_keys(&server.arg(RESUME).start().await?, EVENTS, 9).await
 }
+
+#[tokio::test]
+async fn a_listing_that_omits_the_newest_backup_does_not_drop_its_copy() -> Result<()> {
+    let (scene, postgres) = (Scene::new()?, Server::start().await?);
+    let (pillion, database) = (start(scene.run("data", &postgres)).await?, postgres.connect().await?);
+    let backup = now(&pillion).json().await?;
+    let (copy, manifest) = (copies(&database).await?.remove(0), scene.objects(&backup, "manifests").pop().unwrap());
+    let chunks = scene.objects(&backup, "chunks")[0].parent().unwrap().to_owned();
+    // The next backup must fail, or it would replace the copy.
+    std::fs::remove_dir_all(&chunks)?;
+    std::fs::rename(manifest, chunks)?;
+    now(&pillion).fail().await?;
+    assert!(copies(&database).await?.contains(&copy));
+    Ok(())
+}
