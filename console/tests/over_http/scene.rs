@@ -152,7 +152,7 @@ pub(crate) fn add_subscription(console: &Console) {
         SubscriptionConfig::new("shop", "postgresql://shop:hidden-secret@127.0.0.1:1/shop".parse().unwrap());
     config.set("topics", "hidden-topic").unwrap();
     subscription_started(console.watched(), Arc::new(config), SubscriptionStatus::default());
-    update_backups(console.watched(), |backups| backups.destination = Some("s3://hidden-bucket".to_owned()));
+    update_backups(console.watched(), |backups| backups.destination = Some("s3://bucket/shop".to_owned()));
 }
 
 /// A connector that does nothing.

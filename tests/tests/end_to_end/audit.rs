@@ -298,7 +298,7 @@ async fn doctor_and_the_connector_agree_on_a_slot_and_its_progress() -> Result<(
     outbox.until_idle().await?;
     outbox.insert(3..=3, "order").await?;
     outbox.client.batch_execute(advance).await?;
-    outbox.expect_refusal("advanced by something else", "adopt.slot=true").await
+    outbox.expect_refusal("recreated or advanced", "adopt.slot=true").await
 }
 
 #[tokio::test(flavor = "multi_thread")]
