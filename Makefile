@@ -8,7 +8,7 @@ with = tests/peers/with.sh $(1) --
 with-if-asked = $(if $(filter-out 0 no false,$(PEERS)),$(call with,$(1)))
 
 .DEFAULT_GOAL := help
-.PHONY: help demo build test test-quick api test-needs test-portable lint lint-text soak format bench bench-compare bench-cdc bench-capture bench-tracing backlog build-bench kubernetes kubernetes-updates simulate simulate-replicas replica-faults fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances schema-registry mirror bench-features bench-replicas bench-delivery test-balances bench-backups test-s3
+.PHONY: help demo build test test-quick api test-needs test-portable lint lint-text soak format bench bench-compare bench-chart bench-cdc bench-capture bench-tracing backlog build-bench kubernetes kubernetes-updates simulate simulate-replicas replica-faults fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances schema-registry mirror bench-features bench-replicas bench-delivery test-balances bench-backups test-s3
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:[^#]*## /\t/' | expand -t 22
@@ -75,6 +75,9 @@ bench-compare: build-bench ## Compare with tuned Debezium and Apache Kafka: late
 	@$(if $(filter 0 no false,$(PEERS)),$(BENCH) compare --without-peers,$(call with,kafka debezium) $(BENCH) compare) \
 		--directory $(BUILD)/bench --saga-load $(BUILD)/release/examples/saga_load \
 		$(if $(filter-out 0 no false,$(QUICK)),--rounds 1 --seconds 1) $(BENCH_COMPARE_FLAGS)
+
+bench-chart: ## Redraw the chart of docs/performance.md from the table on that page
+	python3 bench/chart.py docs/performance.md docs/performance.svg
 
 bench-cdc: build-bench ## Benchmark the connector against the walsender alone; PEERS=1 compares with Apache Kafka and Debezium; QUICK=1
 	@$(call with-if-asked,kafka debezium) $(BENCH) cdc --directory $(BUILD)/bench $(if $(filter-out 0 no false,$(QUICK)),--quick) $(BENCH_CDC_FLAGS)
