@@ -316,6 +316,16 @@ pub fn broker_settings() -> impl Iterator<Item = &'static Description> {
     table().map(|setting| &**setting)
 }
 
+/// The settings of a topic.
+pub fn topic_settings() -> impl Iterator<Item = &'static Description> {
+    topic::TOPIC_CONFIG_KEYS.descriptions()
+}
+
+/// The settings of a group.
+pub fn group_settings() -> impl Iterator<Item = &'static Description> {
+    group::GROUP_CONFIG_KEYS.iter().map(|key| -> &Description { key })
+}
+
 /// The row of a key, be it one that is only kept.
 pub(crate) fn setting(key: &str) -> Option<&'static Setting> {
     table().chain(kept()).find(|setting| setting.name == key)

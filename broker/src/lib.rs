@@ -55,10 +55,11 @@ pub use storage::log::LogError;
 #[doc(hidden)]
 pub mod internal {
     pub use crate::config::authentication::security_settings;
-    pub use crate::config::broker_settings;
+    pub use crate::config::{broker_settings, group_settings, topic_settings};
     pub use crate::security::authentication::jaas::{LoginModule, parse as parse_jaas};
     pub use crate::security::authentication::warnings::security_warnings;
     pub use crate::server::observer::credentials_version;
+    pub use crate::server::observer::partitions::{InFlight, Position, in_flight, log_ranges, positions};
 
     /// Consistent cuts of a running broker, and their restoration.
     pub mod backup {

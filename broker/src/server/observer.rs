@@ -3,6 +3,7 @@
 pub(crate) mod enforcement;
 mod listing;
 mod observed;
+pub(crate) mod partitions;
 mod share_groups;
 mod visibility;
 

@@ -294,6 +294,17 @@ impl ShareCoordinator {
         }
     }
 
+    /// The runs of each of a group's partitions. They are copied one partition at a time.
+    pub(crate) fn windows(&self, group: &Arc<str>) -> impl Iterator<Item = (ShareKey, Vec<Run>)> {
+        self.shards.all().flat_map(move |shard| {
+            let keys = shard.ask(|core, _| core.of_group(group).map(|(key, _)| key.clone()).collect::<Vec<_>>());
+            keys.into_iter().flatten().map(move |key| {
+                let runs = shard.ask(|core, _| core.runs(&key)).unwrap_or_default();
+                (key, runs)
+            })
+        })
+    }
+
     /// Adds the partitions without state of the group's topics, which it will read from their start, and sorts all.
     fn with_new_partitions(&self, mut progress: Vec<Progress>, listed: &[Uuid]) -> Vec<Progress> {
         let known: BTreeSet<_> = progress.iter().map(|one| (one.topic_id, one.partition)).collect();

@@ -285,6 +285,10 @@ impl ShareShard {
         }
     }
 
+    pub(super) fn runs(&self, key: &ShareKey) -> Vec<Run> {
+        self.partitions.get(key).into_iter().flat_map(|entry| entry.partition.window().runs()).collect()
+    }
+
     pub(super) fn has_unsettled(&self) -> bool {
         self.unsettled > 0
     }

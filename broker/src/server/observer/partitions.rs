@@ -1,0 +1,90 @@
+//! The offsets of single partitions. A result is empty if the broker has stopped, or if the observer's user may not
+//! describe the topic or group.
+
+use std::ops::{Range, RangeInclusive};
+use std::sync::Arc;
+
+use super::BrokerObserver;
+use crate::coordinator::share::window::State;
+
+/// A consumer group's position in a partition.
+#[derive(Debug)]
+pub struct Position {
+    /// The partition's index.
+    pub partition: i32,
+    /// The committed offset.
+    pub offset: i64,
+    /// The offsets up to the high watermark, or 0 if none of them is a record.
+    pub lag: u64,
+}
+
+/// Consecutive records that a share group has received and not finished.
+#[derive(Debug)]
+pub struct InFlight {
+    /// The topic's name.
+    pub topic: Arc<str>,
+    /// The partition's index.
+    pub partition: i32,
+    /// The records' offsets.
+    pub offsets: RangeInclusive<i64>,
+    /// `acquired`, `available` or `delayed`; `rejected` or `exhausted` until the dead letter is written.
+    pub state: &'static str,
+    /// The number of deliveries so far.
+    pub attempts: i16,
+}
+
+/// The log start offset and the high watermark of each partition of a topic, by index.
+#[must_use]
+pub fn log_ranges(observer: &BrokerObserver, topic: &str) -> Vec<Range<i64>> {
+    let state = observer.observed.state.upgrade().filter(|_| observer.visibility.shows_topic(topic));
+    let topic = state.and_then(|state| state.topics.by_name(topic));
+    let offsets = topic.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.offsets());
+    offsets.map(|offsets| offsets.log_start_offset..offsets.high_watermark).collect()
+}
+
+/// A consumer group's positions in its first `topics_max` topics by name.
+#[must_use]
+pub fn positions(observer: &BrokerObserver, group: &str, topics_max: usize) -> Vec<(Arc<str>, Vec<Position>)> {
+    let state = observer.observed.state.upgrade().filter(|_| observer.visibility.shows_group(group));
+    let Some(state) = state else { return Vec::new() };
+    let shard = state.groups.shard(group).ok();
+    let committed = shard.and_then(|shard| shard.ask(|core, _| core.committed_by_topic(group, topics_max)).ok());
+    let of_topic = |(name, offsets): (Arc<str>, Vec<(i32, i64)>)| {
+        let topic = state.topics.by_name(&name).filter(|_| observer.visibility.shows_topic(&name))?;
+        let position =
+            |(partition, offset)| Some(Position { partition, offset, lag: topic.partition(partition)?.lag(offset) });
+        Some((name, offsets.into_iter().filter_map(position).collect()))
+    };
+    committed.into_iter().flatten().filter_map(of_topic).collect()
+}
+
+/// The `limit` ranges of a share group's records in flight that have had the most attempts, and the number of all its
+/// records in flight.
+#[must_use]
+pub fn in_flight(observer: &BrokerObserver, group: &str, limit: usize) -> (Vec<InFlight>, i64) {
+    let (mut ranges, mut total) = (Vec::new(), 0);
+    let state = observer.observed.state.upgrade().filter(|_| observer.visibility.shows_group(group));
+    let Some(state) = state else { return (ranges, total) };
+    let order = |one: &InFlight| (-one.attempts, Arc::clone(&one.topic), one.partition, *one.offsets.start());
+    let topics = state.topics.snapshot();
+    for (key, runs) in state.shares.windows(&group.into()) {
+        let topic = topics.by_id(&key.topic_id).filter(|topic| observer.visibility.shows_topic(&topic.name));
+        let Some(topic) = topic else { continue };
+        for run in runs.iter().filter(|run| run.count > 0) {
+            let state = match run.state {
+                State::Acquired { .. } => "acquired",
+                State::Available => "available",
+                State::Delayed { .. } => "delayed",
+                State::Archiving { is_rejected: true } => "rejected",
+                State::Archiving { is_rejected: false } => "exhausted",
+                State::Accepted | State::Archived => continue,
+            };
+            total += run.offsets();
+            let (topic, offsets) = (Arc::clone(&topic.name), run.first..=run.last);
+            ranges.push(InFlight { topic, partition: key.partition, offsets, state, attempts: run.count });
+        }
+        ranges.sort_by_key(order);
+        ranges.truncate(limit);
+    }
+    (ranges, total)
+}
