@@ -28,6 +28,11 @@ impl Partition {
         (!is_open).then_some(MarkerGuard(state.markers))
     }
 
+    /// Whether a batch or a marker of this producer is remembered here.
+    pub(crate) fn has_producer(&self, producer_id: i64) -> bool {
+        self.state.lock().log.producers().contains(producer_id)
+    }
+
     /// The epoch of the transaction that a producer has open here.
     pub(crate) fn open_transaction_epoch(&self, producer_id: i64) -> Option<i16> {
         self.state.lock().log.producers().open_transaction_epoch(producer_id)

@@ -8,6 +8,7 @@ mod journal;
 mod listing;
 mod looking;
 mod machine;
+mod many_partitions;
 mod power_cuts;
 pub(crate) mod producer;
 mod regressions;

@@ -129,6 +129,7 @@ fn ask(
         };
         settle(result_of(transactional_id, &topics, |_, _| code));
     };
+    broker.transactions.reserve_if_due(shard, &id, producer);
     shard.add_partitions(&id, add, Box::new(reply));
 }
 

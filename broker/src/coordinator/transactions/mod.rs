@@ -16,6 +16,7 @@ pub(crate) mod coordinator;
 pub(crate) mod event;
 pub(crate) mod limits;
 pub(crate) mod record_codec;
+mod reservation;
 pub(crate) mod shard;
 pub(crate) mod state;
 mod transaction;

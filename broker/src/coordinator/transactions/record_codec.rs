@@ -36,7 +36,7 @@ pub(crate) struct TransactionValue {
     pub(crate) timeout_ms: i32,
     /// The state.
     pub(crate) state: TransactionState,
-    /// What is in the transaction, in order.
+    /// The partitions of the transaction.
     pub(crate) partitions: Vec<TopicPartition>,
     /// When the transaction began, milliseconds since the Unix epoch; −1 for none.
     pub(crate) started_ms: i64,

@@ -188,10 +188,11 @@ impl TransactionShard {
         let Some(transaction) = self.transactions.get_mut(transactional_id) else { return };
         transaction.last_number = number;
         transaction.update_charge(transactional_id);
-        let _charge =
-            self.limits.memory.transactions.charge(transaction.partitions.len() * size_of::<TopicPartition>());
+        let mut value = transaction.value();
+        value.partitions.extend(transaction.reservation.partitions().cloned());
+        let _charge = self.limits.memory.transactions.charge(value.partitions.len() * size_of::<TopicPartition>());
         let id = Arc::clone(transactional_id);
-        let record = TransactionRecord { transactional_id: Arc::clone(&id), value: Some(transaction.value()) };
+        let record = TransactionRecord { transactional_id: Arc::clone(&id), value: Some(value) };
         actions.push(Action::Persist(Persist { transactional_id: id, number, record, then, _charge }));
         self.schedule(transactional_id);
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use super::action::Answer;
 use super::event::{Init, ProducerIdentity, Protocol, TopicPartition};
 use super::record_codec::{NONE, TransactionValue};
+use super::reservation::Reservation;
 use super::state::TransactionState;
 use crate::accounting::Charge;
 use crate::coordinator::runtime::moment::{Moment, MonotonicMs};
@@ -48,6 +49,8 @@ pub(super) struct Transaction {
     pub(super) state: TransactionState,
     /// Each with the number of the record that took it in.
     pub(super) partitions: BTreeMap<TopicPartition, u64>,
+    /// Empty unless the transaction is open.
+    pub(super) reservation: Reservation,
     started_ms: i64,
     pub(super) updated_ms: i64,
     version: i16,
@@ -108,6 +111,7 @@ impl Transaction {
             timeout_ms: value.timeout_ms,
             state: value.state,
             partitions: value.partitions.into_iter().map(|partition| (partition, 0)).collect(),
+            reservation: Reservation::default(),
             started_ms: value.started_ms,
             updated_ms: value.updated_ms,
             version: value.version,
@@ -135,7 +139,8 @@ impl Transaction {
     /// Updates the charge after a change.
     pub(super) fn update_charge(&mut self, transactional_id: &str) {
         self.id_charge.set(id_bytes(transactional_id));
-        self.partitions_charge.set_with(|| partitions_bytes(self.partitions.keys()));
+        self.partitions_charge
+            .set_with(|| partitions_bytes(self.partitions.keys().chain(self.reservation.partitions())));
     }
 
     /// Frees the memory of an expired id at once, so that a new id is not refused while the tombstone is synced.
@@ -162,7 +167,7 @@ impl Transaction {
         [self.producer_id, self.previous_producer_id].contains(&producer_id)
     }
 
-    /// As it is written down.
+    /// Its state, without the reserved partitions.
     pub(super) fn value(&self) -> TransactionValue {
         TransactionValue {
             producer_id: self.producer_id,
@@ -262,9 +267,23 @@ impl Transaction {
         }
         self.version = version_of(protocol);
         for partition in partitions {
+            self.reservation.take(&partition);
             self.partitions.entry(partition).or_insert(number);
         }
+        self.reservation.written(number);
         self.updated_ms = now.wall_ms;
+    }
+
+    /// Adds partitions without a new record, if the last one already has all of them, and this protocol.
+    pub(super) fn add_reserved(&mut self, partitions: &[TopicPartition], protocol: Protocol) {
+        let is_listed = |partition| self.reservation.is_written(partition) || self.partitions.contains_key(partition);
+        if self.version == version_of(protocol) && partitions.iter().all(is_listed) {
+            for partition in partitions {
+                if let Some(number) = self.reservation.take(partition) {
+                    self.partitions.insert(partition.clone(), number);
+                }
+            }
+        }
     }
 
     /// Decides how the transaction ends, as its producer wishes. `fresh_producer_id` is what the producer goes on with
@@ -293,6 +312,7 @@ impl Transaction {
 
     fn prepare(&mut self, commit: bool, now: Moment) {
         self.state = if commit { TransactionState::PrepareCommit } else { TransactionState::PrepareAbort };
+        self.reservation = Reservation::default();
         self.updated_ms = now.wall_ms;
         self.due_at = None;
     }

@@ -9,7 +9,7 @@ use pillion_wire::messages::{
 use super::producer::{ID, Identity, add, batch, broker, end, init, read_committed, stable, write};
 use crate::support::{Client, create_topic};
 
-fn describe(client: &mut Client, id: &str) -> (i16, String, Vec<(String, Vec<i32>)>) {
+pub(super) fn describe(client: &mut Client, id: &str) -> (i16, String, Vec<(String, Vec<i32>)>) {
     let request = DescribeTransactionsRequest { transactional_ids: vec![id.to_owned(); 3] };
     let mut answer = client.call(&request, 0);
     assert_eq!(answer.transaction_states.len(), 1, "what is named again is told once");

@@ -1,5 +1,6 @@
-//! Adds partitions to a transaction on behalf of a request that writes to them (KIP-890).
+//! Adds partitions to a transaction on behalf of a request that writes to them (KIP-890), and chooses those to reserve.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use pillion_wire::ErrorCode;
@@ -9,6 +10,7 @@ use super::super::action::Answer;
 use super::super::event::{AddPartitions, ProducerIdentity, Protocol, TopicPartition};
 use super::{HostedShard, TransactionCoordinator};
 use crate::coordinator::runtime::Incarnation;
+use crate::storage::names::is_internal;
 
 /// An addition that the coordinator has been asked for.
 pub(crate) struct PendingAddition {
@@ -30,6 +32,7 @@ impl TransactionCoordinator {
         partitions: Vec<TopicPartition>,
     ) -> Result<PendingAddition, ErrorCode> {
         let shard = Arc::clone(self.shard(transactional_id)?);
+        self.reserve_if_due(&shard, transactional_id, producer);
         let (incarnation, (sender, answer)) = (shard.incarnation(), oneshot::channel());
         let add = |waiter| AddPartitions { waiter, producer, protocol: Protocol::EpochBump, partitions };
         let reply = move |outcome| {
@@ -50,6 +53,29 @@ impl TransactionCoordinator {
         partitions: Vec<TopicPartition>,
     ) -> Result<(), ErrorCode> {
         self.begin_add(transactional_id, producer, partitions)?.durable().await
+    }
+
+    /// Reserves the partitions that a large transaction is likely to add; `reservation.rs` argues why that is safe. Call it
+    /// before an addition, without a partition's lock.
+    pub(crate) fn reserve_if_due(&self, shard: &HostedShard, transactional_id: &Arc<str>, producer: ProducerIdentity) {
+        let Ok(Some((added, allowance))) = shard.ask(|core, _| core.due_reservation(transactional_id, producer)) else {
+            return;
+        };
+        let topics = self.writer.topics.snapshot().sorted();
+        let used = topics.iter().filter(|topic| !is_internal(&topic.name)).filter(|topic| {
+            added.contains(&topic.name) || topic.partitions.iter().any(|partition| partition.has_producer(producer.id))
+        });
+        let mut partitions: BTreeSet<_> = used
+            .flat_map(|topic| &topic.partitions)
+            .filter(|partition| !partition.is_offline() && partition.open_transaction_epoch(producer.id).is_none())
+            .map(|partition| (Arc::clone(partition.topic()), partition.index()))
+            .take(allowance.saturating_add(1))
+            .collect();
+        // With only some of them, adding any other would write a larger record than without a reservation.
+        if partitions.len() > allowance {
+            partitions.clear();
+        }
+        let _ = shard.ask(|core, _| core.reserve(transactional_id, producer, partitions));
     }
 }
 

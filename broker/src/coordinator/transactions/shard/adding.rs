@@ -1,5 +1,6 @@
 //! Partitions that a transaction takes in, before anything is written to them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use pillion_wire::ErrorCode;
@@ -11,6 +12,9 @@ use super::super::transaction::{Transaction, partitions_bytes};
 use super::TransactionShard;
 use crate::coordinator::runtime::Growth;
 use crate::coordinator::runtime::moment::Moment;
+
+/// A reservation may fill the pool of open transactions only this far.
+const RESERVED_PERCENT: usize = 50;
 
 impl TransactionShard {
     /// Answers once the partitions are durably in the producer's transaction: INVALID_REQUEST for an id that is none,
@@ -31,6 +35,7 @@ impl TransactionShard {
             Err(error) => return actions.push(Action::Answer(waiter, Answer::Refused(error))),
         };
         if transaction.state == TransactionState::Ongoing {
+            transaction.add_reserved(&partitions, protocol);
             let numbers = partitions.iter().map(|partition| transaction.partitions.get(partition).copied());
             if let Some(newest) = numbers.collect::<Option<Vec<u64>>>().map(|numbers| numbers.into_iter().max()) {
                 let newest = newest.unwrap_or(0);
@@ -45,11 +50,44 @@ impl TransactionShard {
         }
         let added =
             partitions_bytes(partitions.iter().filter(|partition| !transaction.partitions.contains_key(partition)));
+        if !limits.memory.has_room(Growth::Transaction, added) {
+            // Otherwise the transaction could wait for memory that it holds itself.
+            transaction.reservation.replace(BTreeSet::new());
+            transaction.update_charge(transactional_id);
+        }
         if !limits.memory.admits(Growth::Transaction, added, "partitions in a transaction") {
             return actions.push(Action::Answer(waiter, Answer::Refused(ErrorCode::CoordinatorNotAvailable)));
         }
         transaction.add(partitions, protocol, number, now);
         self.write(transactional_id, Then::Answer(waiter, Answer::Added), actions);
+    }
+
+    /// The topics of a producer's open transaction and how many partitions it may reserve, if a reservation is due.
+    pub(crate) fn due_reservation(
+        &mut self,
+        transactional_id: &Arc<str>,
+        producer: ProducerIdentity,
+    ) -> Option<(BTreeSet<Arc<str>>, usize)> {
+        let transaction = self.of_producer(transactional_id, producer).ok()?;
+        let allowance = transaction.reservation.allowance()?;
+        Some((transaction.partitions.keys().map(|(topic, _)| Arc::clone(topic)).collect(), allowance))
+    }
+
+    /// Reserves partitions, if that is still due and memory is plentiful. The next addition writes them.
+    pub(crate) fn reserve(
+        &mut self,
+        transactional_id: &Arc<str>,
+        producer: ProducerIdentity,
+        mut partitions: BTreeSet<TopicPartition>,
+    ) {
+        let has_room = self.limits.memory.transactions.has_room(partitions_bytes(partitions.iter()), RESERVED_PERCENT);
+        if let Ok(transaction) = self.of_producer(transactional_id, producer)
+            && transaction.reservation.allowance().is_some()
+        {
+            partitions.retain(|partition| has_room && !transaction.partitions.contains_key(partition));
+            transaction.reservation.replace(partitions);
+            transaction.update_charge(transactional_id);
+        }
     }
 
     /// Whether a partition is durably in a producer's transaction, so that the producer may write to it (KIP-890 for
