@@ -1,8 +1,10 @@
 // The shell: routes, the clock that keeps views live, keyboard, and whether pillion answers.
 
+import { access } from "./access.js";
 import { broker } from "./broker.js";
 import { connector, connectors } from "./connectors.js";
-import { h, heading, setText } from "./dom.js";
+import { topicLetters } from "./deadletters.js";
+import { h, heading, leaderLink, setText } from "./dom.js";
 import { group, groups } from "./groups.js";
 import { login, showUser } from "./login.js";
 import { message, messages } from "./messages.js";
@@ -27,6 +29,7 @@ function find([name = "", ...rest], query) {
   if (name === "" && settings.user?.isMonitor === false) return ["topics", topics(query, settings)];
   if (name === "") return ["overview", overview()];
   if (name === "topics") return ["topics", topics(query, settings)];
+  if (name === "topic" && rest[1] === "dead-letters") return ["topics", topicLetters(one, settings)];
   if (name === "topic" && rest[1] === "consumers") return ["topics", topicConsumers(one, settings)];
   if (name === "topic" && rest[1] === "partitions") return ["topics", topicPartitions(one, settings)];
   if (name === "topic" && rest[1] === "configuration") return ["topics", topicConfiguration(one, settings)];
@@ -41,6 +44,7 @@ function find([name = "", ...rest], query) {
   if (name === "traces") return ["traces", one ? trace(one, query) : traces(query)];
   if (name === "sagas") return ["sagas", sagas(query, settings)];
   if (name === "saga" && one != null) return ["sagas", saga(one, settings)];
+  if (name === "access") return ["access", access()];
   if (name === "broker") return ["broker", broker()];
   if (name === "replicas") return ["replicas", replicas()];
   const element = h("div", {}, heading("Page not found"), h("p", { class: "empty" }, h("a", { href: "#/" }, "Go to the overview")));
@@ -119,15 +123,25 @@ function refuse(element, reason, leaderHost = null) {
   let notice = element.querySelector(":scope > .refusal");
   if (!notice) element.prepend(notice = h("p", { class: "notice bad refusal" }));
   if (!leaderHost) return setText(notice, reason);
-  // Members have the same settings, so the leader's console differs only in its host.
-  const url = new URL(location.href);
-  url.hostname = leaderHost;
-  if (notice.querySelector("a")?.href !== url.href) notice.replaceChildren(`${reason}: `, h("a", { href: url.href }, url.host));
+  const anchor = leaderLink(leaderHost);
+  if (notice.querySelector("a")?.href !== anchor.href) notice.replaceChildren(`${reason}: `, anchor);
+}
+
+// Lists only the views that have content and that the user may open.
+function showNavigation(seen) {
+  const isMonitor = seen.user?.isMonitor ?? true;
+  const listed = {
+    overview: isMonitor, broker: isMonitor, connectors: seen.connectors.length > 0, subscriptions: seen.subscriptions.length > 0,
+    traces: seen.hasTraces, sagas: seen.hasSagas, access: seen.hasUsers, replicas: seen.hasReplicaSet,
+  };
+  for (const [name, isListed] of Object.entries(listed)) document.querySelector(`nav a[data-view=${name}]`).hidden = !isListed;
 }
 
 async function look() {
   const response = await fetch("readyz");
   const { ready: isReady, reasons } = await response.json();
+  // A process that has just started or restarted may have other parts.
+  if (isReady && ["no", ""].includes(ready.dataset.state)) fetchJson("api/overview").then(showNavigation, () => {});
   ready.dataset.state = isReady ? "yes" : "no";
   setText(ready, isReady ? "Ready" : `Not ready: ${reasons[0].part}`);
   ready.title = isReady ? "" : reasons.map((reason) => `${reason.part}: ${reason.reason}`).join("\n");
@@ -167,7 +181,6 @@ if (redirected) {
 
 fetchJson("api/overview").then((seen) => {
   Object.assign(settings, seen.settings, { hasTraces: seen.hasTraces, user: seen.user });
-  document.querySelector("nav a[data-view=replicas]").hidden = !seen.hasReplicaSet;
-  document.querySelector("nav a[data-view=subscriptions]").hidden = seen.subscriptions.length === 0;
+  showNavigation(seen);
   if (seen.user) showUser(seen.user);
 }, () => {}).finally(route);

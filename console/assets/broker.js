@@ -1,30 +1,27 @@
 // The broker: memory, disk, requests by API, settings; or the brokers of another cluster.
 
-import { Table, Tiles, facts, h, heading, tag } from "./dom.js";
-import { bytes, configSource, count, duration, quantile, time } from "./format.js";
+import { Table, Tiles, breakable, facts, h, heading, tag } from "./dom.js";
+import { bytes, count, duration, quantile, time } from "./format.js";
 import { fetchJson } from "./server.js";
+import { settingColumns } from "./settings.js";
 
 export function broker() {
   const tiles = new Tiles(["Memory", "Open files", "Connections", "Received", "Sent", "Syncs", "Sync p99", "Unsynced", "Transactions", "Log size", "Disk free", "Uptime"]);
   const cluster = h("div", { class: "card" });
   const apis = new Table([
-    { title: "API", text: (api) => api.name },
+    { title: "API", class: "words", node: (api) => api.name.split(/(?=[A-Z])/).flatMap((word) => [word, h("wbr")]) },
     { title: "Requests", class: "number", text: (api) => count(api.count) },
     { title: "Mean", class: "number nowrap optional", text: (api) => duration(api.sumSeconds / api.count) },
     { title: "p50", class: "number nowrap", text: (api) => duration(quantile(api.buckets, 0.5)) },
     { title: "p99", class: "number nowrap", text: (api) => duration(quantile(api.buckets, 0.99)) },
   ], { key: (api) => api.name, label: "Requests by API", empty: "This process runs no broker, so there are no request statistics." });
   const search = h("input", { type: "search", placeholder: "Search settings", "aria-label": "Search settings", autocomplete: "off" });
-  const settings = new Table([
-    { title: "Setting", class: "mono", text: (one) => one.name },
-    { title: "Value", class: "mono", text: (one) => (one.isSensitive ? "hidden" : one.value ?? "–") },
-    { title: "Source", class: "nowrap optional soft", text: (one) => configSource(one.source) },
-  ], { key: (one) => one.name, label: "Settings", empty: "No setting matches." });
+  const settings = new Table(settingColumns, { key: (one) => one.name, label: "Settings", empty: "No setting matches." });
   const warnings = new Table([
     { title: "Time", class: "nowrap optional", text: (one) => time(one.atMs) },
     { title: "", node: (one) => tag(one.isError ? "error" : "warning", one.isError ? "bad" : "warn") },
     { title: "Message", text: (one) => one.text },
-    { title: "Logger", class: "mono optional", text: (one) => one.target },
+    { title: "Logger", class: "mono optional", node: (one) => breakable(one.target) },
   ], { key: (one) => `${one.atMs} ${one.text}`, label: "Recent warnings", empty: "No warnings have been logged since startup." });
   let seen = null;
   const filter = () => {

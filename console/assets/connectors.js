@@ -3,7 +3,7 @@
 import { Chart, rates } from "./chart.js";
 import { deadLetters } from "./deadletters.js";
 import { button, openForm, readOnly } from "./dialog.js";
-import { Table, Tiles, facts, h, heading, link, notices, setChildren, setText } from "./dom.js";
+import { Table, Tiles, breakable, facts, h, heading, link, nameLink, notices, setChildren, setText } from "./dom.js";
 import { bytes, count, duration, rate, several, stateOf, time } from "./format.js";
 import { connectorTable } from "./overview.js";
 import { Refusal, fetchJson, post, refresh } from "./server.js";
@@ -26,7 +26,7 @@ export function connector(name, settings) {
   const lag = new Chart("Lag", ["Unconfirmed WAL"], bytes, 1024);
   const kept = new Chart("Retained WAL", ["Slot"], bytes, 1024);
   const [notice, parts] = [h("p", { class: "notice bad", hidden: true }), h("div", { class: "columns" })];
-  const letters = deadLetters(name, settings);
+  const letters = deadLetters({ connector: name }, settings);
   const captured = capturedTables(name);
   const scheduled = scheduledEvents();
   const pause = button("Pause", () => openPauseForm(name));
@@ -59,7 +59,7 @@ export function connector(name, settings) {
     tiles.set("Lag", seen.lagMs > 0 ? duration(seen.lagMs / 1000) : seen.state === "streaming" ? "0 s" : "–",
       !seen.isPolling ? `${bytes(seen.lagBytes)} of WAL` : waiting == null ? "" : `${several(waiting, "row")} waiting`);
     tiles.set("Retained WAL", seen.isPolling ? "none" : bytes(seen.retainedBytes), seen.isPolling ? "polling mode" : limit(health?.slot));
-    tiles.set("Dead letters", count(seen.deadLetters), seen.skipped ? `${count(seen.skipped)} skipped` : "since startup", seen.deadLetters ? "warn" : "");
+    tiles.set("Dead letters", count(seen.openDeadLetters), seen.skipped ? `open; ${count(seen.skipped)} skipped` : "open", seen.openDeadLetters ? "warn" : "");
     tiles.set("Sessions", count(seen.sessions), seen.sessions > 1 ? several(seen.sessions - 1, "reconnection") : "");
     scheduled.update(seen.schedule);
     own.push({ atMs: Date.now(), ...seen });
@@ -76,7 +76,7 @@ export function connector(name, settings) {
       asked = performance.now();
       if (!seen.isPolling) tiles.set("Retained WAL", bytes(seen.retainedBytes), limit(health.slot));
       parts.replaceChildren(...sections({ ...seen, health }));
-      await letters.update({ ...seen, health });
+      await letters.update();
     }
   }
   return { title: name, element, update, every: 2_000 };
@@ -98,15 +98,16 @@ function scheduledEvents() {
 }
 
 function capturedTables(connector) {
-  const changes = (title, operation, optional = "") => ({ title, class: `number ${optional}`, hint: "Since startup", text: (one) => count(one.changes[operation]) });
+  const changes = (title, operation) => ({ title, class: "number optional", hint: "Since startup", text: (one) => count(one.changes[operation]) });
   const table = new Table([
-    { title: "Table", text: (one) => one.table },
-    { title: "Topic", class: "optional", node: (one) => link(one.topic, "topic", one.topic) },
-    changes("Inserts", "create"), changes("Updates", "update"), changes("Deletes", "delete"), changes("Truncates", "truncate", "optional"),
-    { title: "Snapshot", text: (one) => snapshotText(one.snapshot) },
+    { title: "Table", node: (one) => breakable(one.table) },
+    { title: "Topic", class: "optional", node: (one) => nameLink("topic", one.topic) },
+    changes("Inserts", "create"), changes("Updates", "update"), changes("Deletes", "delete"), changes("Truncates", "truncate"),
+    { title: "Changes", class: "number phone", text: ({ changes }) => count(changes.create + changes.update + changes.delete + changes.truncate) },
+    { title: "Snapshot", class: "words", text: (one) => snapshotText(one.snapshot) },
   ], { key: (one) => one.table, label: "Captured tables", empty: "Tables are listed once the connector streams, if you may describe their topics." });
   const staleTable = new Table([
-    { title: "Table", text: (one) => one.table },
+    { title: "Table", node: (one) => breakable(one.table) },
     { title: "State", class: "nowrap", text: (one) => one.stale.state.replace("_", " ") },
     { title: "Reason", text: (one) => one.stale.reason },
   ], { key: (one) => one.table, label: "Stale tables", empty: "" });

@@ -32,10 +32,22 @@ export const href = (...path) => "#/" + path.map(encodeURIComponent).join("/");
 
 export const link = (text, ...path) => h("a", { href: href(...path) }, text);
 
+// A name whose lines break after its separators rather than within a word.
+export const breakable = (name) => h("span", { class: /[^._:,/ -]{16}/.test(name) ? null : "words" }, name.split(/(?<=[._:,/])/).flatMap((part) => [part, h("wbr")]));
+
+export const nameLink = (view, name) => link(breakable(name), view, name);
+
+// Members have the same settings, so the leader's console differs only in its host.
+export function leaderLink(host, text) {
+  const url = new URL(location.href);
+  url.hostname = host;
+  return h("a", { href: url.href }, text ?? url.host);
+}
+
 // A view's title, with a link to its parent above it and actions beside it.
 export function heading(title, { parent, actions } = {}) {
   parent?.classList.add("crumb");
-  return h("div", { class: "heading" }, h("div", {}, parent, title instanceof Node ? title : h("h1", {}, title)), actions);
+  return h("div", { class: "heading" }, h("div", {}, parent, title instanceof Node ? title : h("h1", {}, breakable(title))), actions);
 }
 
 export const stats = (pairs) => h("p", { class: "stats" }, pairs.filter(([, value]) => value).map(([name, value]) => h("span", {}, `${name} `, h("b", {}, value))));

@@ -46,7 +46,7 @@ export function microseconds(us) {
   return `${Number((us / size).toPrecision(3))} ${unit}`;
 }
 
-const sources = { topic: "Topic", broker: "Broker (dynamic)", "all brokers": "Cluster (dynamic)", file: "Broker configuration", default: "Default" };
+const sources = { topic: "Topic", group: "Group", broker: "Broker (dynamic)", "all brokers": "Cluster (dynamic)", file: "Broker configuration", default: "Default" };
 
 export const configSource = (source) => sources[source] ?? "Other";
 

@@ -2,28 +2,39 @@
 
 import { Chart } from "./chart.js";
 import { button, readOnly } from "./dialog.js";
-import { Table, Tiles, h, heading, link, setText, tag } from "./dom.js";
+import { Table, Tiles, h, heading, href, link, nameLink, setChildren, setText, tag } from "./dom.js";
 import { count, several } from "./format.js";
 import { openResetForm } from "./offsets.js";
 import { fetchJson, refresh } from "./server.js";
+import { shareGroup } from "./sharegroup.js";
 import { pager } from "./topics.js";
 
 const PAGE = 100;
 const kinds = { Stable: "good", Empty: "", Dead: "bad" };
 
+// A subscription's group never has members.
+export const isAbandoned = ({ name, members, lag }) => members === 0 && lag > 0 && !name.startsWith("pillion-subscription-");
+
 export const stateColumn = { title: "State", update: (cell, group) => {
-  if (cell.textContent !== group.state) cell.replaceChildren(tag(group.state, kinds[group.state] ?? "warn"));
+  setChildren(cell, [isAbandoned(group) ? tag("No members", "warn") : tag(group.state, kinds[group.state] ?? "warn")]);
 } };
+
+// The link opens a list, because the offset itself may be a transaction marker, or have been deleted.
+function nextRecord({ topic, partition, committed, startOffset, lag }) {
+  const offset = committed ?? startOffset;
+  if (!(lag > 0)) return h("span", {}, count(offset));
+  return h("a", { href: `${href("topic", topic, "messages")}?partition=${partition}&from=offset&offset=${offset}`, title: "Show the first record that the group has not finished" }, `${count(offset)} →`);
+}
 
 export function groups(query) {
   let [skip, asked] = [0, 0];
   const search = h("input", { type: "search", value: query.get("search") ?? "", placeholder: "Search groups", "aria-label": "Search groups", autocomplete: "off" });
   const total = h("span", { class: "soft" });
   const table = new Table([
-    { title: "Group", node: (group) => link(group.name, "group", group.name) },
+    { title: "Group", node: (group) => nameLink("group", group.name) },
     { title: "Type", class: "optional", text: (group) => group.type },
     stateColumn,
-    { title: "Members", class: "number", text: (group) => count(group.members) },
+    { title: "Members", class: "number optional", text: (group) => count(group.members) },
     { title: "Topics", class: "number optional", text: (group) => count(group.topics) },
     { title: "Lag (offsets)", class: "number", text: (group) => count(group.lag) },
   ], { key: (group) => group.name, label: "Consumer groups", empty: "" });
@@ -50,9 +61,9 @@ export function groups(query) {
 function tablesFor(type) {
   const isShare = type === "share";
   const partitions = new Table([
-    { title: "Topic", node: (one) => link(one.topic, "topic", one.topic) },
+    { title: "Topic", node: (one) => nameLink("topic", one.topic) },
     { title: "Partition", class: "number", text: (one) => String(one.partition) },
-    { title: isShare ? "Start offset" : "Committed offset", class: "number optional", text: (one) => count(isShare ? one.startOffset : one.committed) },
+    { title: isShare ? "Start offset" : "Committed offset", class: "number", update: (cell, one) => setChildren(cell, [nextRecord(one)]) },
     { title: "End offset", class: "number optional", text: (one) => count(one.end) },
     { title: "Lag (offsets)", class: "number", text: (one) => count(one.lag) },
     isShare
@@ -81,8 +92,9 @@ export function group(name, settings) {
   const subscription = name.match(/^pillion-subscription-(.+)/)?.[1];
   reset.hidden = Boolean(subscription);
   const note = subscription && h("p", { class: "notice" }, "This group shows a subscription's lag and never has members. To move its offsets, run ", h("code", {}, `pillion subscription reset ${subscription}`), ".");
-  const element = h("div", {}, heading(name, { parent: link("Consumer groups", "groups"), actions: settings.allowWrites ? reset : readOnly() }), note, tiles.element, h("div", { class: "charts" }, chart.element),
-    h("h2", {}, "Offsets"), tables.partitions.element, h("h2", {}, "Members"), tables.members.element);
+  const [warning, share] = [h("p", { class: "notice", hidden: true }), shareGroup(name)];
+  const element = h("div", {}, heading(name, { parent: link("Consumer groups", "groups"), actions: settings.allowWrites ? reset : readOnly() }), note, warning, tiles.element, share.deliveries, h("div", { class: "charts" }, chart.element),
+    h("h2", {}, "Offsets"), tables.partitions.element, h("h2", {}, "Members"), tables.members.element, share.settings);
   const own = [];
 
   async function update() {
@@ -112,6 +124,9 @@ export function group(name, settings) {
     tiles.set("Members", count(seen.memberCount), seen.epoch === null ? "" : `epoch ${seen.epoch}, assignment epoch ${seen.assignmentEpoch}`);
     tiles.set("Topics", count(seen.topics.length));
     tiles.set("Lag", count(lag), "offsets, all partitions");
+    warning.hidden = !isAbandoned({ name, members: seen.memberCount, lag });
+    setText(warning, `This group has a backlog of ${several(lag, "offset")} and no members. Start its consumers, or delete the group if it is no longer used.`);
+    if (seen.type === "share") await share.update();
   }
   return { title: name, element, update, every: 3_000 };
 }

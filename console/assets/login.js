@@ -27,11 +27,8 @@ export function login() {
   return { title: "Log in", element, focus: () => username.focus() };
 }
 
-// Shows the user's name, and hides the views that the user may not open.
-export function showUser({ name, isMonitor, isAdministrator }) {
+export function showUser({ name }) {
   const logOut = () => post("api/logout", {}).finally(() => location.reload());
   document.querySelector("nav").after(h("div", { class: "user" },
     h("span", { title: name }, name), h("button", { type: "button", class: "quiet", onclick: logOut }, "Log out")));
-  const permitted = { overview: isMonitor, connectors: isMonitor, broker: isMonitor, traces: isAdministrator, sagas: isAdministrator };
-  for (const anchor of document.querySelectorAll("nav a")) anchor.hidden ||= permitted[anchor.dataset.view] === false;
 }

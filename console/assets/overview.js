@@ -1,8 +1,9 @@
 // Everything at a glance: rates of now, the last hour, groups and connectors that are behind.
 
 import { Chart, rates } from "./chart.js";
-import { Table, Tiles, h, heading, link, tag } from "./dom.js";
+import { Table, Tiles, h, heading, leaderLink, link, nameLink, setChildren, tag } from "./dom.js";
 import { between, bytes, count, duration, quantile, rate, several, stateOf } from "./format.js";
+import { isAbandoned } from "./groups.js";
 import { fetchJson } from "./server.js";
 import { subscriptionTable } from "./subscriptions.js";
 
@@ -16,8 +17,8 @@ export function overview() {
   const behind = new Chart("Consumer lag (offsets)", ["Total"], count);
   const wal = new Chart("Retained WAL", ["Total"], bytes, 1024);
   const groups = new Table([
-    { title: "Group", node: (group) => link(group.name, "group", group.name) },
-    { title: "Members", class: "number", text: (group) => count(group.members) },
+    { title: "Group", node: (group) => nameLink("group", group.name) },
+    { title: "Members", class: "number", update: (cell, group) => setChildren(cell, [isAbandoned(group) ? tag("none", "warn") : h("span", {}, count(group.members))]) },
     { title: "Lag (offsets)", class: "number", text: (group) => count(group.lag) },
   ], { key: (group) => group.name, label: "Consumer groups by lag", empty: "There are no consumer groups yet." });
   const connectors = connectorTable();
@@ -79,14 +80,14 @@ function problems({ connectors, subscriptions, backups }) {
     ...(backups?.problems ?? []).map((text) => h("p", { class: "notice bad" }, `Backups: ${text}`))];
 }
 
-function following({ isFollower }) {
+function following({ isFollower, leaderHost }) {
   if (!isFollower) return [];
-  return [h("p", { class: "notice" }, "This node is a follower. Client traffic, consumer lag and connectors appear in the leader's console; see ", link("Replicas", "replicas"), ".")];
+  return [h("p", { class: "notice" }, "This node is a follower. Client traffic, consumer lag and connectors appear in ", leaderHost ? leaderLink(leaderHost, "the leader's console") : "the leader's console", "; see ", link("Replicas", "replicas"), ".")];
 }
 
 export function connectorTable() {
   return new Table([
-    { title: "Connector", node: (one) => link(one.name, "connector", one.name) },
+    { title: "Connector", node: (one) => nameLink("connector", one.name) },
     { title: "State", update: (cell, one) => {
       const [text, kind] = stateOf(one);
       if (cell.textContent !== text) cell.replaceChildren(tag(text, kind));
@@ -94,7 +95,7 @@ export function connectorTable() {
     { title: "Published", class: "number", text: (one) => count(one.published) },
     { title: "Lag", class: "number nowrap", text: (one) => (one.lagMs > 0 || one.isPolling ? duration(one.lagMs / 1000) : bytes(one.lagBytes)) },
     { title: "Retained WAL", class: "number nowrap optional", text: (one) => (one.isPolling ? "none" : bytes(one.retainedBytes)) },
-    { title: "Dead letters", class: "number optional", text: (one) => count(one.deadLetters) },
+    { title: "Dead letters", class: "number optional", text: (one) => count(one.openDeadLetters) },
   ], { key: (one) => one.name, label: "Connectors", empty: ["No connector runs in this process. ", h("code", {}, "pillion run --postgres URL --auto-init"), " starts one for an outbox; add ", h("code", {}, "--capture tables --table NAME"), " to capture an ordinary table."] });
 }
 

@@ -1,6 +1,6 @@
 // The replica set as this member sees it: the leader, the in-sync members and their lag.
 
-import { Table, Tiles, h, heading, tag } from "./dom.js";
+import { Table, Tiles, h, heading, leaderLink, setChildren, tag } from "./dom.js";
 import { bytes, count } from "./format.js";
 import { fetchJson } from "./server.js";
 
@@ -16,16 +16,19 @@ export function replicas() {
   const tiles = new Tiles(["Leader", "Epoch", "In sync", "PostgreSQL", "Copied"]);
   const members = new Table([
     { title: "Node", text: (one) => String(one.nodeId) },
-    { title: "Role", text: role },
+    { title: "Role", class: "words", text: role },
     { title: "State", class: "nowrap", update: (cell, one) => cell.replaceChildren(state(one)) },
     { title: "Lag", class: "number", hint: "Offsets yet to copy. A follower knows only its own.", text: (one) => count(one.lagRecords) },
     { title: "Peer address", class: "mono optional", text: (one) => one.peerAddress },
     { title: "Listeners", class: "mono optional", text: (one) => Object.entries(one.listeners).map(([name, address]) => `${name}://${address}`).join(", ") },
   ], { key: (one) => one.nodeId, label: "Members", empty: "This node has not joined the set yet." });
-  const element = h("div", {}, heading("Replica set"), notices, tiles.element, h("h2", {}, "Members"), members.element);
+  const actions = h("div");
+  const element = h("div", {}, heading("Replica set", { actions }), notices, tiles.element, h("h2", {}, "Members"), members.element);
 
   async function update() {
-    set = (await fetchJson("api/replica-set")).replicaSet;
+    const { replicaSet, leaderHost } = await fetchJson("api/replica-set");
+    set = replicaSet;
+    setChildren(actions, leaderHost ? [leaderLink(leaderHost, `Open the leader's console on ${leaderHost}`)] : []);
     tiles.element.hidden = !set;
     if (!set) return members.update([], "This process is not a member of a replica set. See pillion cluster --help.");
     const blocked = set.commitsBlocked && "Commits are blocked until a silent in-sync member returns or can be removed from the in-sync set.";

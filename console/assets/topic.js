@@ -1,17 +1,18 @@
 // One topic: its heading and tabs, and the tabs for consumers, partitions and configuration.
 
 import { button, field, openForm, readOnly } from "./dialog.js";
-import { Table, h, heading, href, link, stats, tag } from "./dom.js";
-import { bytes, count, configSource } from "./format.js";
+import { Table, breakable, h, heading, href, link, nameLink, stats, tag } from "./dom.js";
+import { bytes, count } from "./format.js";
 import { stateColumn } from "./groups.js";
 import { openProduceForm } from "./produce.js";
 import { fetchJson, post, refresh } from "./server.js";
+import { settingColumns } from "./settings.js";
 
 const TABS = { messages: "Messages", consumers: "Consumers", partitions: "Partitions", configuration: "Configuration" };
 
 // The part that all tabs share. `describe` updates it and returns the topic.
 export function topicPage(name, current, settings, ...content) {
-  const [actions, summary, title] = [h("div", { class: "actions" }), h("div"), h("h1", {}, name)];
+  const [actions, summary, title] = [h("div", { class: "actions" }), h("div"), h("h1", {}, breakable(name))];
   const tabs = Object.entries(TABS).map(([tab, text]) => h("a", { href: href("topic", name, tab), "aria-current": tab === current && "page" }, text));
   const element = h("div", {}, heading(title, { parent: link("Topics", "topics"), actions }), summary, h("div", { class: "tabs" }, tabs), content);
 
@@ -19,6 +20,7 @@ export function topicPage(name, current, settings, ...content) {
     const topic = await fetchJson("api/topic", { name }, signal);
     if (!actions.firstChild) {
       if (topic.isInternal) title.append(" ", tag("internal"));
+      if (topic.configs.some((one) => one.name === "errors.deadletterqueue.group.enable" && one.value === "true")) actions.append(link("Dead letters", "topic", name, "dead-letters"));
       if (!topic.isWritable) actions.append(readOnly("Internal and progress topics cannot be changed here"));
       else if (!settings.allowWrites) actions.append(readOnly());
       else actions.append(button("Delete topic", () => openDeleteForm(name), "danger"), button("Produce message", () => openProduceForm(name), "main"));
@@ -36,7 +38,7 @@ export function topicPage(name, current, settings, ...content) {
 
 export function topicConsumers(name, settings) {
   const table = new Table([
-    { title: "Consumer group", node: (group) => link(group.name, "group", group.name) },
+    { title: "Consumer group", node: (group) => nameLink("group", group.name) },
     stateColumn,
     { title: "Members", class: "number optional", text: (group) => count(group.members) },
     { title: "Lag (offsets)", class: "number", text: (group) => count(group.lag) },
@@ -70,9 +72,7 @@ export function topicConfiguration(name, settings) {
   let topic = null;
   const edit = (key) => button("Edit", () => openConfigForm(name, topic.configs.find((config) => config.name === key)));
   const table = new Table([
-    { title: "Setting", class: "mono", text: (one) => one.name },
-    { title: "Value", class: "mono", text: (one) => (one.isSensitive ? "hidden" : one.value) },
-    { title: "Source", class: "nowrap optional soft", text: (one) => configSource(one.source) },
+    ...settingColumns,
     { title: "", class: "number", node: (one) => settings.allowWrites && topic.isWritable && edit(one.name) },
   ], { key: (one) => one.name, label: "Configuration", empty: "The topic's configuration could not be read." });
   const { element, describe } = topicPage(name, "configuration", settings, table.element);

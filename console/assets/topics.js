@@ -1,18 +1,38 @@
 // The list of topics, and the form that creates one.
 
 import { button, field, openForm, pairs, readOnly } from "./dialog.js";
-import { Table, h, heading, href, link, setText, tag } from "./dom.js";
+import { Table, h, heading, href, nameLink, setText, tag } from "./dom.js";
 import { bytes, count, rate, several } from "./format.js";
 import { fetchJson, post, refresh } from "./server.js";
 
 const PAGE = 100;
+const REQUESTS_MAX = 20;
+const ORDERS = {
+  size: ["Size", (topic) => topic.counted?.logBytes],
+  rate: ["Records in/s", (topic) => topic.rate],
+  records: ["Offset span", (topic) => topic.records],
+  out: ["Bytes out", (topic) => topic.counted?.fetchedBytes],
+  partitions: ["Partitions", (topic) => topic.partitions],
+};
+
+// Only the browser knows the rates, so it reads all pages and sorts them itself.
+async function allTopics(filter) {
+  const all = { topics: [], total: 1 };
+  for (let request = 0; request < REQUESTS_MAX && all.topics.length < all.total; request++) {
+    const page = await fetchJson("api/topics", { ...filter, skip: all.topics.length, limit: 500 });
+    all.topics.push(...page.topics);
+    all.total = page.total;
+  }
+  // A topic that was created meanwhile shifts the pages.
+  return { total: all.total, topics: [...new Map(all.topics.map((topic) => [topic.name, topic])).values()] };
+}
 
 export function topics(query, settings) {
   let [skip, before] = [0, null];
   const search = h("input", { type: "search", value: query.get("search") ?? "", placeholder: "Search topics", "aria-label": "Search topics", autocomplete: "off" });
   const total = h("span", { class: "soft" });
   const table = new Table([
-    { title: "Topic", node: (topic) => [link(topic.name, "topic", topic.name), (topic.isInternal || topic.isProgress) && tag("internal")] },
+    { title: "Topic", node: (topic) => [nameLink("topic", topic.name), (topic.isInternal || topic.isProgress) && tag("internal")] },
     { title: "Partitions", class: "number optional", text: (topic) => count(topic.partitions) },
     { title: "Offset span", hint: "End offset minus start offset. It includes transaction markers.", class: "number", text: (topic) => count(topic.records) },
     { title: "Size", class: "number nowrap", text: (topic) => bytes(topic.counted?.logBytes) },
@@ -26,11 +46,14 @@ export function topics(query, settings) {
   const more = pager((first) => { skip = first; refresh(); });
   const internal = h("input", { type: "checkbox", onchange: () => { skip = 0; refresh(); } });
   const actions = settings.allowWrites ? button("Create topic", openCreateForm, "main") : readOnly();
-  const bar = h("div", { class: "bar" }, search, h("label", { class: "check" }, internal, "Show internal topics"), total);
+  const sort = h("select", { name: "sort", "aria-label": "Sort by" }, h("option", { value: "" }, "Sort by name"),
+    Object.entries(ORDERS).map(([value, [title]]) => h("option", { value, selected: value === query.get("sort") }, `Sort by ${title.toLowerCase()}`)));
+  const bar = h("div", { class: "bar" }, search, sort, h("label", { class: "check" }, internal, "Show internal topics"), total);
   const element = h("div", {}, heading("Topics", { actions }), bar, table.element, more.element);
-  search.addEventListener("input", () => {
+  for (const input of [search, sort]) input.addEventListener("input", () => {
     skip = 0;
-    history.replaceState(null, "", search.value ? `#/topics?search=${encodeURIComponent(search.value)}` : "#/topics");
+    const kept = new URLSearchParams([["search", search.value], ["sort", sort.value]].filter(([, value]) => value));
+    history.replaceState(null, "", kept.size ? `#/topics?${kept}` : "#/topics");
     refresh();
   });
   if (query.has("focus")) queueMicrotask(() => search.focus());
@@ -38,7 +61,8 @@ export function topics(query, settings) {
 
   async function update() {
     const mine = ++asked;
-    const seen = await fetchJson("api/topics", { search: search.value, hideInternal: !internal.checked, skip, limit: PAGE });
+    const [filter, measure] = [{ search: search.value, hideInternal: !internal.checked }, ORDERS[sort.value]?.[1]];
+    const seen = await (measure ? allTopics(filter) : fetchJson("api/topics", { ...filter, skip, limit: PAGE }));
     if (mine !== asked) return;
     const now = performance.now();
     const records = new Map(seen.topics.map((topic) => [topic.name, topic.counted?.appendedRecords]));
@@ -48,9 +72,11 @@ export function topics(query, settings) {
     }
     before = { now, records };
     const none = search.value ? `No topic matches “${search.value}”.` : ["There are no topics yet. Create one with ", h("code", {}, "pillion topic create orders --partitions 3")];
-    table.update(seen.topics, none);
-    setText(total, several(seen.total, "topic"));
-    more.update(skip, seen.topics.length, seen.total);
+    const shown = measure ? seen.topics.sort((one, other) => (measure(other) ?? 0) - (measure(one) ?? 0)).slice(skip, skip + PAGE) : seen.topics;
+    const listed = measure ? seen.topics.length : seen.total;
+    table.update(shown, none);
+    setText(total, (listed < seen.total ? `Sorted the first ${count(listed)} of ` : "") + several(seen.total, "topic"));
+    more.update(skip, shown.length, listed);
   }
   return { title: "Topics", element, update, every: 3_000 };
 }

@@ -112,7 +112,7 @@ function listItem(trace, longest) {
   const events = eventTypes.filter((name) => !omitted.includes(name)).map((name) => tag(name, "event"));
   if (omitted.length) events.splice(1, 0, h("span", { class: "tag", title: omitted.join(", ") }, `+${omitted.length}`));
   return h("li", {}, h("a", { href: href("traces", trace.traceId) },
-    h("span", { class: "title" }, h("b", {}, `${trace.rootService}: ${trace.rootName}`), trace.errors > 0 && tag(several(trace.errors, "error"), "bad"), events),
+    h("span", { class: "title" }, h("b", {}, `${trace.rootService}: ${trace.rootName}`), trace.isExactMatch && tag("exact match", "good"), trace.errors > 0 && tag(several(trace.errors, "error"), "bad"), events),
     h("span", { class: "meter number", style: { "--share": `${Math.max(2, (100 * trace.durationUs) / longest)}%` } }, microseconds(trace.durationUs)),
     serviceChips(trace.services),
     h("span", { class: "soft number" }, `${several(trace.spans, "span")} · ${clock(trace.startMs, true)}`)));

@@ -50,8 +50,9 @@ macro_rules! script {
     };
 }
 
-static ASSETS: [Asset; 25] = [
+static ASSETS: [Asset; 28] = [
     asset!("icon.svg", "image/svg+xml"),
+    script!("access.js"),
     script!("app.js"),
     script!("broker.js"),
     script!("chart.js"),
@@ -71,6 +72,8 @@ static ASSETS: [Asset; 25] = [
     script!("sagas.js"),
     script!("server.js"),
     script!("services.js"),
+    script!("settings.js"),
+    script!("sharegroup.js"),
     script!("subscriptions.js"),
     script!("topic.js"),
     script!("topics.js"),

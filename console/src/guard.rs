@@ -70,7 +70,7 @@ fn is_probe(path: &str) -> bool {
 fn required_role(path: &str) -> Role {
     match path {
         _ if is_probe(path) || assets::has(path) || login::PATHS.contains(&path) => Role::Anonymous,
-        "/metrics" => Role::Monitor,
+        "/metrics" | "/metrics/kafka" => Role::Monitor,
         _ => api::required_role(path).unwrap_or(Role::Administrator),
     }
 }
@@ -166,10 +166,11 @@ impl Guard {
     /// The memory that a path needs; `None` for the static files.
     fn cost(&self, path: &str) -> Option<Cost> {
         Some(match path {
-            "/metrics" => Cost::Scrape,
+            "/metrics" | "/metrics/kafka" => Cost::Scrape,
             "/api/connectors" | "/api/connector" | "/api/connector/pause" | "/api/connector/resume" => Cost::Connector,
             "/api/overview" | "/api/history" | "/api/broker" | "/api/sagas" | "/api/saga" => Cost::View,
             "/api/traces" | "/api/captured-tables" | "/api/subscriptions" | "/api/subscription" => Cost::View,
+            "/api/share-group" | "/api/replica-set" => Cost::View,
             // Another cluster lists all of its topics or groups in one response.
             "/api/topics" | "/api/groups" | "/api/topic/groups" if self.watched.broker().is_some() => Cost::View,
             _ if path.starts_with("/api/") => Cost::Search,

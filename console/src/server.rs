@@ -125,6 +125,8 @@ impl Console {
         if let Some((listener, address)) = probes {
             console.serve_probes(listener, address, options, &memory);
         }
+        let counting = crate::open_letters::keep_counting(console.watched.clone());
+        console.tasks.spawn(console.stop.clone().run_until_cancelled_owned(counting));
         Ok(Some(console))
     }
 
@@ -286,6 +288,7 @@ fn probe_routes() -> Router {
         .route("/healthz", get(health::alive))
         .route("/readyz", get(health::ready))
         .route("/metrics", get(metrics::serve))
+        .route("/metrics/kafka", get(metrics::kafka_exporter::serve))
 }
 
 /// The limits of a listener.

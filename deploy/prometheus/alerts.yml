@@ -116,6 +116,14 @@ groups:
         annotations:
           summary: "Group {{ $labels.group }} has a growing lag of {{ $value }} offsets on {{ $labels.topic }}"
           description: "Its consumers are slower than the producers, or have stopped. Lag is a difference of offsets, which includes the transaction markers between unread records."
+      # A consumer that assigns its own partitions is no member, but its lag falls. A subscription has its own alerts.
+      - alert: PillionGroupAbandoned
+        expr: pillion_group_lag_records{group!~"pillion-subscription-.+"} > 0 and resets(pillion_group_lag_records[5m]) == 0 and ignoring (topic) pillion_group_members == 0
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "Group {{ $labels.group }} has no members and a backlog of {{ $value }} offsets on {{ $labels.topic }}"
+          description: "The backlog has not fallen for 30 minutes. Start the group's consumers, or delete the group if it is no longer used."
       - alert: PillionConnectorNotStreaming
         expr: sum by (instance, connector) (pillion_connector_state{state=~"streaming|standby"}) == 0 unless on (instance, connector) pillion_connector_suspended == 1
         for: 2m
@@ -123,6 +131,13 @@ groups:
         annotations:
           summary: "Connector {{ $labels.connector }} on {{ $labels.instance }} is not publishing"
           description: "PostgreSQL retains WAL until the connector resumes. /readyz reports the reason, and `pillion doctor` checks the setup."
+      - alert: PillionOutboxPruneFailing
+        expr: pillion_connector_prune_failing == 1
+        for: 30m
+        labels: { severity: warning }
+        annotations:
+          summary: "The outbox of connector {{ $labels.connector }} is not being pruned"
+          description: "`pillion doctor` and the log show the error and its fix."
       - alert: PillionConnectorPaused
         expr: pillion_connector_paused == 1
         labels: { severity: critical }

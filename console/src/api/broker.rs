@@ -3,6 +3,7 @@
 use axum::Extension;
 use axum::extract::State;
 use axum::response::Response;
+use pillion_broker::internal::{broker_settings, security_settings};
 use pillion_client::{BrokerDescription, ConfigResource};
 use pillion_trace_context::telemetry::{RecentWarning, recent_warnings};
 use serde_json::{Value, json};
@@ -44,7 +45,9 @@ pub(super) async fn describe(
         "counted": counted.as_ref().map(|seen| overview::broker_json(seen, &[])),
         "warnings": warnings.iter().map(warning).collect::<Vec<_>>(),
     });
-    Ok(respond(members, [("configs", Rows::new(memory.bytes() / 4).filled(configs.iter().map(config)))]))
+    let known = || broker_settings().chain(security_settings()).filter(|_| counted.is_some());
+    let configs = configs.iter().map(|entry| config(entry, known()));
+    Ok(respond(members, [("configs", Rows::new(memory.bytes() / 4).filled(configs))]))
 }
 
 fn warning(warning: &RecentWarning) -> Value {

@@ -9,6 +9,7 @@ use pillion_client::{AdminError, ClientError, ErrorCode};
 use pillion_trace_context::{causes, redact};
 use serde_json::json;
 
+use super::replica_set::leader_host;
 use crate::memory::FIX;
 
 /// A refusal: a status, and a sentence that says what to do.
@@ -33,13 +34,7 @@ impl ApiError {
         let reason = format!(
             "this node is a follower, and only the leader's console shows records, offsets, groups and connectors; {fix}"
         );
-        let hosts = |node_id: Option<i32>| {
-            let member = set.members.iter().filter(move |member| Some(member.node_id) == node_id);
-            member.flat_map(|member| member.listeners.values()).filter_map(|address| Some(address.rsplit_once(':')?.0))
-        };
-        // The link keeps the port, so on a shared host it would lead back to this console.
-        let leader_host = hosts(set.leader).find(|host| hosts(Some(set.node_id)).all(|own| own != *host));
-        Self { leader_host: leader_host.map(str::to_owned), ..Self::new(StatusCode::SERVICE_UNAVAILABLE, reason) }
+        Self { leader_host: leader_host(set), ..Self::new(StatusCode::SERVICE_UNAVAILABLE, reason) }
     }
 
     /// Something asked for that cannot be.

@@ -4,6 +4,7 @@
 //! Every list has a page, every payload a length, every wait an end. Numbers come as they are counted; the page makes
 //! rates of them.
 
+mod access;
 mod broker;
 mod captured_tables;
 mod clients;
@@ -23,6 +24,7 @@ mod rows;
 mod sagas;
 mod scan;
 mod search;
+mod share_group;
 mod subscriptions;
 mod topic_admin;
 mod topics;
@@ -70,11 +72,16 @@ const ROUTES: &[Route] = &[
     ("/api/groups", Role::User, || get(groups::list)),
     ("/api/group", Role::User, || get(groups::describe)),
     ("/api/group/reset-offsets", Role::User, || post(reset_offsets::reset)),
+    ("/api/share-group", Role::User, || get(share_group::describe)),
+    ("/api/users", Role::Monitor, || get(access::users)),
+    ("/api/acls", Role::Monitor, || get(access::acls)),
     ("/api/connectors", Role::Monitor, || get(connectors::list)),
     ("/api/connector", Role::Monitor, || get(connectors::describe)),
     ("/api/connector/pause", Role::Administrator, || post(connectors::pause)),
     ("/api/connector/resume", Role::Administrator, || post(connectors::resume)),
     ("/api/captured-tables", Role::Monitor, || get(captured_tables::list)),
+    ("/api/dead-letters", Role::User, || get(dead_letters::list)),
+    ("/api/dead-letters/dismiss", Role::Administrator, || post(dead_letters::dismiss)),
     ("/api/dead-letters/replay", Role::Administrator, || post(dead_letters::replay)),
     ("/api/subscriptions", Role::Monitor, || get(subscriptions::list)),
     ("/api/subscription", Role::Monitor, || get(subscriptions::describe)),

@@ -7,6 +7,7 @@ use pillion_broker::{ApiSnapshot, BrokerSnapshot};
 use serde_json::{Value, json};
 
 use super::error::ApiError;
+use super::replica_set::leader_host;
 use super::rows::json_response;
 use super::{Api, connectors, subscriptions};
 use crate::health::{self, Part};
@@ -49,6 +50,9 @@ pub(super) async fn overview(
         "readiness": readiness,
         "settings": { "allowWrites": api.config.allow_writes, "traceUrl": api.config.trace_url },
         "hasTraces": watched.traces().is_some() && watched.permits(Role::Administrator),
+        "hasSagas": api.config.sagas_url.is_some() && watched.permits(Role::Administrator),
+        "hasUsers": is_monitor && (watched.is_secured() || watched.viewer().user().is_some()),
+        "leaderHost": watched.replica_set().and_then(|set| leader_host(&set.status())),
         "hasReplicaSet": is_monitor && watched.replica_set().is_some(),
         "isFollower": watched.is_follower(),
         "process": process.as_ref().map(process_json),

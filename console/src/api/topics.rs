@@ -6,9 +6,11 @@ use std::ops::ControlFlow;
 use axum::Extension;
 use axum::extract::{Query, State};
 use axum::response::Response;
+use pillion_broker::internal::topic_settings;
 use pillion_broker::{BrokerObserver, TopicSnapshot};
 use pillion_cdc::SourceName;
 use pillion_client::{Client, ConfigEntry, ConfigResource, ConfigSource, Offset, TopicListing};
+use pillion_settings::Description;
 use pillion_settings::masking::urls;
 use pillion_trace_context::redact;
 use serde::Deserialize;
@@ -127,14 +129,13 @@ pub(super) async fn describe(
         "counted": seen.as_ref().map(counters),
     });
     let rows = || Rows::new(memory.bytes() / 8);
-    Ok(respond(
-        members,
-        [("partitions", rows().filled(partitions)), ("configs", rows().filled(configs.iter().map(config)))],
-    ))
+    // Pillion's descriptions may not hold for another cluster.
+    let configs = configs.iter().map(|entry| config(entry, topic_settings().filter(|_| seen.is_some())));
+    Ok(respond(members, [("partitions", rows().filled(partitions)), ("configs", rows().filled(configs))]))
 }
 
 /// A setting; a secret's value is never there.
-pub(super) fn config(entry: &ConfigEntry) -> Value {
+pub(super) fn config(entry: &ConfigEntry, mut known: impl Iterator<Item = &'static Description>) -> Value {
     let source = match entry.source {
         ConfigSource::Topic => "topic",
         ConfigSource::Broker => "broker",
@@ -145,7 +146,13 @@ pub(super) fn config(entry: &ConfigEntry) -> Value {
     };
     let value =
         entry.value.as_deref().filter(|_| !entry.is_sensitive).map(|value| redact::text(&urls::in_value(value)));
-    json!({ "name": entry.name, "value": value, "source": source, "isSensitive": entry.is_sensitive })
+    json!({
+        "name": entry.name,
+        "value": value,
+        "source": source,
+        "isSensitive": entry.is_sensitive,
+        "description": known.find(|known| known.name == entry.name).map(|known| known.documentation),
+    })
 }
 
 fn counted_topic(seen: &TopicSnapshot) -> Value {

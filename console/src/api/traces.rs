@@ -46,6 +46,7 @@ pub(super) async fn list(
         if order.sort == Sort::Slowest {
             listing.traces.sort_by(|left, right| right.duration_us.total_cmp(&left.duration_us));
         }
+        listing.traces.sort_by_key(view::Summary::rank);
         let members = json!({
             "endpoint": traces.as_ref().map(TraceStore::endpoint),
             "stored": listing.stored,

@@ -8,6 +8,7 @@ mod broker;
 mod captured_tables;
 mod connectors;
 mod groups;
+pub(crate) mod kafka_exporter;
 mod process;
 mod replica_set;
 mod schedule;
@@ -46,8 +47,12 @@ pub(crate) async fn serve(
     Extension(memory): Extension<Reservation>,
 ) -> Response {
     let bytes = memory.bytes().saturating_sub(TOTALS_BYTES);
+    respond(&memory, move || scrape(&watched, bytes)).await
+}
+
+async fn respond(memory: &Reservation, scrape: impl FnOnce() -> String + Send + 'static) -> Response {
     // Ten thousand partitions are ten thousand locks: not on a thread that serves connections.
-    match memory.run_blocking(move || scrape(&watched, bytes)).await {
+    match memory.run_blocking(scrape).await {
         Ok(text) => ([(CONTENT_TYPE, Exposition::CONTENT_TYPE)], text).into_response(),
         Err(_) => (StatusCode::INTERNAL_SERVER_ERROR, "the metrics could not be collected\n").into_response(),
     }
@@ -116,6 +121,7 @@ fn scrape(watched: &Watched, bytes: usize) -> String {
     }
     security::write(&mut exposition, watched);
     connectors::write(&mut exposition, &watched.connectors());
+    connectors::write_open_letters(&mut exposition, watched);
     schedule::write(&mut exposition, watched);
     subscriptions::write(&mut exposition, &watched.subscriptions());
     watched.backups().iter().for_each(|status| backups::write(&mut exposition, status));

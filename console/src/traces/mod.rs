@@ -6,7 +6,7 @@
 //! The receiver has its own listener, because it accepts requests that the console's guard refuses. It speaks OTLP over
 //! HTTP with protobuf, which every OpenTelemetry SDK can export.
 //!
-//! Invariant: the store is bounded, whatever it is sent. The oldest trace is evicted first.
+//! Invariant: the store is bounded, whatever it is sent. Idle polls are evicted first, then the oldest trace.
 
 mod intake;
 mod receiver;

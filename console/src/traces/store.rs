@@ -10,11 +10,14 @@ use std::sync::Arc;
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::common::v1::any_value::Value;
 use opentelemetry_proto::tonic::trace::v1::Span;
+use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
 use pillion_trace_context::conventions::PILLION_EVENT_TYPE;
 use prost::Message as _;
 
 const TRACES_MAX: usize = 500;
+/// The newest traces that resemble idle polls are not evicted early, because more of their spans may arrive.
+const POLLS_KEPT: usize = 50;
 /// Further spans of a trace are counted and dropped.
 const SPANS_OF_TRACE_MAX: usize = 1_000;
 const BYTES_MAX: usize = 32 << 20;
@@ -42,6 +45,8 @@ pub(super) struct StoredSpan {
     pub(super) start: u64,
     pub(super) end: u64,
     pub(super) is_error: bool,
+    /// Whether it is a consumer or client span without links.
+    may_be_poll: bool,
     /// The names, the status message and the attributes as `key=value`, in lower case.
     pub(super) search_text: Box<str>,
     encoded: Box<[u8]>,
@@ -63,6 +68,7 @@ impl StoredSpan {
             start: span.start_time_unix_nano,
             end: span.end_time_unix_nano,
             is_error: span.status.as_ref().is_some_and(|status| status.code() == StatusCode::Error),
+            may_be_poll: matches!(span.kind(), SpanKind::Consumer | SpanKind::Client) && span.links.is_empty(),
             search_text: search_text(service, span).into(),
             encoded: span.encode_to_vec().into(),
         })
@@ -119,6 +125,12 @@ pub(super) struct Trace {
 }
 
 impl Trace {
+    /// Whether this is a single successful call to a broker or database, which nothing caused and nothing followed.
+    pub(super) fn is_idle_poll(&self) -> bool {
+        let [span] = &self.spans[..] else { return false };
+        span.may_be_poll && span.parent.is_none() && span.event_type.is_none() && !span.is_error
+    }
+
     /// Adds a span. It replaces one with the same id, because an exporter may retry a request.
     fn add(&mut self, span: StoredSpan, bytes_max: usize) {
         if let Some(index) = self.spans.iter().position(|known| known.id == span.id) {
@@ -169,7 +181,10 @@ impl Store {
 
     fn evict(&mut self) {
         while self.order.len() > TRACES_MAX || self.bytes > self.bytes_max {
-            let Some(oldest) = self.order.pop_front() else { break };
+            let is_poll = |index: &usize| self.traces.get(&self.order[*index]).is_some_and(Trace::is_idle_poll);
+            let mut polls = (0..self.order.len()).filter(is_poll);
+            let index = polls.next().filter(|_| polls.nth(POLLS_KEPT - 1).is_some()).unwrap_or(0);
+            let Some(oldest) = self.order.remove(index) else { break };
             self.bytes -= self.traces.remove(&oldest).map_or(0, |trace| trace.bytes);
         }
     }

@@ -48,6 +48,14 @@ impl TraceFilter {
     }
 }
 
+/// Whether a line of a span's search text is the attribute `word`, has it as a key or id, or has it as a path segment.
+fn identifies(line: &str, word: &str) -> bool {
+    let Some((name, value)) = line.split_once('=') else { return false };
+    let is_id = (name.ends_with("key") || name.ends_with("id"))
+        && !["partition.id", "thread.id", ".pid", "transaction.id"].iter().any(|other| name.ends_with(other));
+    line == word || (is_id && value == word) || value.split(['/', '?']).skip(1).any(|segment| segment == word)
+}
+
 /// One trace in a list.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
@@ -63,6 +71,16 @@ pub(crate) struct Summary {
     /// Milliseconds since the Unix epoch.
     start_ms: f64,
     pub(crate) duration_us: f64,
+    /// Whether a word of the search identifies the trace.
+    is_exact_match: bool,
+    is_idle_poll: bool,
+}
+
+impl Summary {
+    /// Exact matches are listed first, and idle polls last.
+    pub(crate) fn rank(&self) -> (bool, bool) {
+        (!self.is_exact_match, self.is_idle_poll)
+    }
 }
 
 /// A name that is shared with the store.
@@ -96,7 +114,9 @@ pub(crate) fn list(traces: &TraceStore, filter: &TraceFilter) -> Listing {
         listing.stored += 1;
         listing.services.extend(summary.services.iter().take(SERVICES_MAX - listing.services.len()).cloned());
         if filter.matches(&words, &summary, trace) {
-            listing.traces.push(summary);
+            let lines = || trace.spans.iter().flat_map(|span| span.search_text.lines());
+            let is_exact_match = words.iter().any(|word| lines().any(|line| identifies(line, word)));
+            listing.traces.push(Summary { is_exact_match, ..summary });
         }
     }
     listing.traces.sort_by(|left, right| right.start_ms.total_cmp(&left.start_ms));
@@ -145,6 +165,8 @@ fn summary(id: &TraceId, trace: &Trace) -> Summary {
         errors: spans.iter().filter(|span| span.is_error).count(),
         start_ms: start as f64 / 1e6,
         duration_us: microseconds(start, spans.iter().map(|span| span.end).max().unwrap_or(start)),
+        is_exact_match: false,
+        is_idle_poll: trace.is_idle_poll(),
     }
 }
 

@@ -44,6 +44,7 @@ async fn dashboard_and_alerts_ask_for_what_there_is_and_leave_nothing_out() {
     let [of_member] = of_joining_member(["/metrics"]).await;
     let mut families = parse(&of_member.body);
     families.extend(parse(&answer.body));
+    families.extend(parse(&scene.get("/metrics/kafka").await.body));
     scene.stop().await;
     let mut known: BTreeSet<String> = families.keys().cloned().collect();
     known.extend(families.values().flat_map(|family| family.series.iter().map(|(name, ..)| name.clone())));

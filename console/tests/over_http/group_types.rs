@@ -49,6 +49,9 @@ async fn a_share_group_has_the_same_lag_everywhere_and_can_be_reset() {
         let expected = json!({ "partition": 0, "committed": null, "startOffset": 0, "end": 3, "lag": 2 });
         assert_eq!((&group["topics"][0]["partitions"][0], &group["memberCount"]), (&expected, &json!(1)));
     }
+    let first = json!({ "topic": "jobs", "partition": 0, "first": 0, "last": 0, "state": "acquired", "attempts": 1 });
+    assert_eq!(scene.get("/api/share-group?name=workers").await.json()["records"][0], first);
+    assert!(get(&remote, "/api/share-group?name=workers").await.json()["inFlight"].is_null());
     let metrics = scene.get("/metrics").await.body;
     for series in [
         "pillion_group_info{group=\"workers\",type=\"share\"} 1\n",

@@ -133,3 +133,32 @@ async fn a_bound_on_series_leaves_the_sums_whole() {
     assert_eq!(value(&families, "pillion_broker_topics", ""), 1_100.0);
     scene.stop().await;
 }
+
+#[tokio::test]
+async fn kafka_exporters_series_have_their_own_path_and_come_only_from_a_leader() {
+    let scene = Scene::new(&[]).await;
+    scene.topic("orders", 1, &[]).await;
+    for key in ["a", "b", "c"] {
+        scene.produce("orders", key, b"order", &[]).await;
+    }
+    scene.commit("billing", "orders", 1).await;
+    let text = scene.get("/metrics/kafka").await.body;
+    for series in [
+        "kafka_brokers 1",
+        r#"kafka_topic_partitions{topic="orders"} 1"#,
+        r#"kafka_topic_partition_oldest_offset{partition="0",topic="orders"} 0"#,
+        r#"kafka_topic_partition_current_offset{partition="0",topic="orders"} 3"#,
+        r#"kafka_consumergroup_members{consumergroup="billing"} 0"#,
+        r#"kafka_consumergroup_current_offset{consumergroup="billing",partition="0",topic="orders"} 1"#,
+        r#"kafka_consumergroup_current_offset_sum{consumergroup="billing",topic="orders"} 1"#,
+        r#"kafka_consumergroup_lag{consumergroup="billing",partition="0",topic="orders"} 2"#,
+        r#"kafka_consumergroup_lag_sum{consumergroup="billing",topic="orders"} 2"#,
+        "pillion_exporter_omitted 0",
+    ] {
+        assert!(text.lines().any(|line| line == series), "{series} is not in {text}");
+    }
+    assert!(!scene.get("/metrics").await.body.contains("\nkafka_"));
+    scene.stop().await;
+    let [of_member] = crate::replica_set::of_joining_member(["/metrics/kafka"]).await;
+    assert_eq!((of_member.status, of_member.body.as_str()), (200, ""));
+}

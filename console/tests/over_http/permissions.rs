@@ -4,15 +4,18 @@ use std::collections::BTreeSet;
 
 use pillion_client::AclOperation::{Describe, Read};
 use pillion_client::AclResourceType::{Group, Topic};
-use pillion_client::{Acl, AclResource};
+use pillion_client::{Acl, AclResource, ConsumerConfig, TopicPartition};
+use serde_json::json;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use crate::scene::PATIENCE;
 use crate::secured::{Secured, literal, send, send_as};
 
 /// A request to every route, with its status for a user without ACLs and for one that may only describe the cluster.
 const REQUESTS: &[(&str, &str, u16, u16)] = &[
     ("/metrics", "", 403, 200),
+    ("/metrics/kafka", "", 403, 200),
     ("/api/overview", "", 200, 200),
     ("/api/history", "", 403, 200),
     ("/api/topics", "", 200, 200),
@@ -27,11 +30,16 @@ const REQUESTS: &[(&str, &str, u16, u16)] = &[
     ("/api/groups", "", 200, 200),
     ("/api/group?name=hidden-group", "", 403, 403),
     ("/api/group/reset-offsets", r#"{"group":"hidden-group","topic":"hidden-topic","to":"latest"}"#, 403, 403),
+    ("/api/share-group?name=hidden-group", "", 200, 200),
+    ("/api/users", "", 403, 200),
+    ("/api/acls", "", 403, 200),
     ("/api/connectors", "", 403, 200),
     ("/api/connector?name=missing", "", 403, 404),
     ("/api/captured-tables", "", 403, 200),
     ("/api/connector/pause", r#"{"name":"shop"}"#, 403, 403),
     ("/api/connector/resume", r#"{"name":"shop"}"#, 403, 403),
+    ("/api/dead-letters?topic=hidden-topic", "", 403, 403),
+    ("/api/dead-letters/dismiss", r#"{"connector":"shop","partition":0,"offset":0}"#, 403, 403),
     ("/api/dead-letters/replay", r#"{"connector":"shop","partition":0,"offset":0}"#, 403, 403),
     ("/api/subscriptions", "", 403, 200),
     ("/api/subscription?name=shop", "", 403, 200),
@@ -108,6 +116,10 @@ async fn a_grant_shows_exactly_what_it_names_on_the_own_broker_and_on_another() 
     let metrics = send_as(&scene.console, "alice", "/metrics", "").await.body;
     assert!(metrics.contains("group=\"billing\",topic=\"orders\"") && !metrics.contains("hidden-"), "{metrics}");
     assert!(!metrics.contains("pillion_broker_authorization_denials_total 0"), "{metrics}");
+    let metrics = send_as(&scene.console, "alice", "/metrics/kafka", "").await.body;
+    assert!(metrics.contains("group=\"billing\",topic=\"orders\"") && !metrics.contains("hidden-"), "{metrics}");
+    let acls = send_as(&remote, "monitor", "/api/acls?search=orders", "").await.json();
+    assert_eq!((&acls["total"], &acls["acls"][0]["operations"]), (&json!(1), &json!(["READ", "DESCRIBE"])));
     remote.stop().await;
     scene.stop().await;
 }
@@ -125,4 +137,26 @@ async fn the_metrics_listener_names_topics_and_groups_only_if_it_is_public() {
         assert_eq!([text.contains("hidden-topic"), text.contains("hidden-group")], [is_public; 2]);
         scene.stop().await;
     }
+}
+
+#[tokio::test]
+async fn records_in_flight_need_describe_on_their_group_and_their_topic() {
+    let scene = Secured::new(&[]).await;
+    let start = [(TopicPartition::new("hidden-topic", 0), 0)];
+    scene.admin.admin().alter_share_group_offsets("workers", &start).await.unwrap();
+    let topics = vec!["hidden-topic".to_owned()];
+    let mut member = scene.admin.share_consumer("workers", topics, ConsumerConfig::default()).unwrap();
+    while member.poll(PATIENCE).await.unwrap().is_empty() {}
+    for (user, resource, records) in [
+        ("nobody", literal(Topic, "hidden-topic"), 0),
+        ("alice", literal(Group, "workers"), 0),
+        ("alice", literal(Topic, "hidden-topic"), 1),
+    ] {
+        scene.allow(Acl::allow(format!("User:{user}"), Describe, resource)).await;
+        let group = send_as(&scene.console, user, "/api/share-group?name=workers", "").await.json();
+        assert_eq!(group["records"].as_array().unwrap().len(), records, "{group}");
+        assert_eq!((&group["inFlight"], &group["configs"]), (&json!(records), &json!([])));
+    }
+    member.close().await.unwrap();
+    scene.stop().await;
 }

@@ -5,7 +5,9 @@ use std::net::SocketAddr;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
 use opentelemetry_proto::tonic::resource::v1::Resource;
-use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status, status::StatusCode};
+use opentelemetry_proto::tonic::trace::v1::{
+    ResourceSpans, ScopeSpans, Span, Status, span::SpanKind, status::StatusCode,
+};
 use pillion_console::{Console, TraceStore, serve_routes};
 use prost::Message as _;
 use serde_json::json;
@@ -56,9 +58,13 @@ fn export(number: u8, service: &str, event: &str, duration_ms: u64, code: Status
         status: Some(Status { code: code as i32, message: String::new() }),
         ..Span::default()
     };
+    request(service, vec![span])
+}
+
+fn request(service: &str, spans: Vec<Span>) -> Vec<u8> {
     let spans = ResourceSpans {
         resource: Some(Resource { attributes: vec![attribute("service.name", service)], ..Resource::default() }),
-        scope_spans: vec![ScopeSpans { spans: vec![span], ..ScopeSpans::default() }],
+        scope_spans: vec![ScopeSpans { spans, ..ScopeSpans::default() }],
         ..ResourceSpans::default()
     };
     ExportTraceServiceRequest { resource_spans: vec![spans] }.encode_to_vec()
@@ -126,5 +132,53 @@ async fn a_console_without_a_receiver_says_so() {
     assert_eq!(get(&console, "/api/overview").await.json()["hasTraces"], false);
     assert_eq!(get(&console, "/api/traces").await.json()["endpoint"], json!(null));
     assert!(get(&console, "/api/trace?id=1").await.body.contains("pillion dev"));
+    console.stop().await;
+}
+
+/// The only span of a trace. A higher number starts later and takes longer.
+fn root(number: u64, kind: SpanKind, name: &str) -> Span {
+    Span {
+        trace_id: u128::from(number).to_be_bytes().into(),
+        span_id: vec![1; 8],
+        name: name.to_owned(),
+        kind: kind as i32,
+        start_time_unix_nano: number,
+        end_time_unix_nano: 2 * number,
+        ..Span::default()
+    }
+}
+
+#[tokio::test]
+async fn idle_polls_neither_evict_nor_bury_a_real_trace() {
+    let (console, receiver) = start().await;
+    let mut spans = vec![root(1, SpanKind::Server, "POST /orders")];
+    spans.extend((2..600).map(|number| root(number, SpanKind::Consumer, "recv")));
+    spans.extend((600..1_200).map(|number| root(number, SpanKind::Client, "SELECT")));
+    send(receiver, "POST /v1/traces", "", &request("order", spans)).await;
+    for sort in ["newest", "slowest"] {
+        let found = get(&console, &format!("/api/traces?sort={sort}")).await.json();
+        assert_eq!((&found["stored"], &found["traces"][0]["rootName"]), (&json!(500), &json!("POST /orders")));
+    }
+    console.stop().await;
+}
+
+#[tokio::test]
+async fn a_search_lists_exact_matches_first() {
+    let (console, receiver) = start().await;
+    let attributes = [
+        ("messaging.kafka.message.key", "42"),
+        ("url.path", "/orders/42"),
+        ("order.id", "15042"),
+        ("messaging.kafka.offset", "42"),
+        ("messaging.destination.partition.id", "42"),
+    ];
+    let span = |(number, (key, value))| Span {
+        attributes: vec![attribute(key, value)],
+        ..root(number, SpanKind::Server, key)
+    };
+    send(receiver, "POST /v1/traces", "", &request("order", (1..).zip(attributes).map(span).collect())).await;
+    let found = get(&console, "/api/traces?search=42").await.json();
+    let names: Vec<_> = found["traces"].as_array().unwrap().iter().map(|trace| &trace["rootName"]).collect();
+    assert_eq!(names, [1, 0, 4, 3, 2].map(|index| attributes[index].0));
     console.stop().await;
 }

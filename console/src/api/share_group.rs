@@ -1,0 +1,61 @@
+//! A share group's records in flight and its settings.
+
+use axum::Extension;
+use axum::extract::{Query, State};
+use axum::response::Response;
+use pillion_broker::internal::{group_settings, in_flight};
+use pillion_client::ErrorCode;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::error::ApiError;
+use super::rows::{Rows, respond};
+use super::{Api, Page};
+use crate::memory::Reservation;
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Selected {
+    name: String,
+    #[serde(default)]
+    omit_configs: bool,
+}
+
+/// Handles `/api/share-group`. Kafka's protocol does not describe records in flight, so `inFlight` is null unless the
+/// group's coordinator runs in this process. `configs` is empty without DescribeConfigs on the group.
+pub(super) async fn describe(
+    State(api): State<Api>,
+    Extension(memory): Extension<Reservation>,
+    Query(Selected { name, omit_configs }): Query<Selected>,
+) -> Result<Response, ApiError> {
+    let admin = api.cluster.for_leader().await?.admin();
+    let settings = if omit_configs { Ok(Vec::new()) } else { admin.group_settings(&name).await };
+    let settings = match settings {
+        Err(error) if error.error_code() == Some(ErrorCode::GroupAuthorizationFailed) => Vec::new(),
+        settings => settings?,
+    };
+    let broker = api.watched.broker().filter(|_| !api.watched.is_follower());
+    let (ranges, total) = memory.run_blocking(move || Some(in_flight(&broker?, &name, Page::LIMIT))).await?.unzip();
+    let records = ranges.iter().flatten().map(|range| {
+        json!({
+            "topic": *range.topic,
+            "partition": range.partition,
+            "first": range.offsets.start(),
+            "last": range.offsets.end(),
+            "state": range.state,
+            "attempts": range.attempts,
+        })
+    });
+    let own = settings.iter().filter(|one| one.name.starts_with("share.") || one.name.starts_with("errors."));
+    let configs = own.map(|one| {
+        json!({
+            "name": one.name,
+            "value": one.value,
+            "source": if one.is_set { "group" } else { "default" },
+            "description": group_settings().find(|known| known.name == one.name).map(|known| known.documentation),
+        })
+    });
+    let rows = || Rows::new(memory.bytes() / 8);
+    let arrays = [("records", rows().filled(records)), ("configs", rows().filled(configs))];
+    Ok(respond(json!({ "inFlight": total }), arrays))
+}
