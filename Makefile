@@ -8,7 +8,7 @@ with = tests/peers/with.sh $(1) --
 with-if-asked = $(if $(filter-out 0 no false,$(PEERS)),$(call with,$(1)))
 
 .DEFAULT_GOAL := help
-.PHONY: help demo build test test-quick api test-needs test-portable lint lint-text soak format bench bench-compare bench-chart bench-cdc bench-capture bench-tracing backlog build-bench kubernetes kubernetes-updates simulate simulate-replicas replica-faults fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances schema-registry mirror bench-features bench-replicas bench-delivery test-balances bench-backups test-s3
+.PHONY: help demo build test test-quick api test-needs test-portable lint lint-text soak format bench bench-compare bench-chart bench-cdc bench-capture bench-tracing backlog build-bench kubernetes kubernetes-updates simulate simulate-replicas replica-faults fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances schema-registry mirror bench-features bench-replicas bench-delivery bench-scaling test-balances bench-backups test-s3
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:[^#]*## /\t/' | expand -t 22
@@ -101,6 +101,10 @@ bench-delivery: ## Benchmark subscriptions and scheduled events beside Debezium 
 	@$(call with,kafka debezium) tests/benchmarks/delivery.sh $(or $(PILLION),$(BUILD)/release/pillion) \
 		$(if $(filter-out 0 no false,$(QUICK)),--rounds 1 --scale 0.1) $(if $(ROUNDS),--rounds $(ROUNDS)) $(if $(ONLY),--only $(ONLY))
 
+bench-scaling: ## Measure the cost of ten times the usual connectors, subscriptions, tables and partitions of a transaction; ONLY="tables topics", PILLION=program
+	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
+	@$(call with,kafka) python3 -B tests/benchmarks/scaling.py $(or $(PILLION),$(BUILD)/release/pillion) $(if $(ONLY),--only $(ONLY))
+
 bench-backups: ## Benchmark backup and restore beside cp, in 64 MiB; needs root and 15 GB in TMPDIR; ROUNDS=3, QUICK=1, PILLION=program
 	@test -n "$(PILLION)" || $(CARGO) build --release --package pillion
 	@$(call with,kafka) python3 -B tests/benchmarks/backups.py $(or $(PILLION),$(BUILD)/release/pillion) \
@@ -143,7 +147,7 @@ trace-tests: ## Send the demo's traces through an OpenTelemetry Collector to Jae
 	$(CARGO) build --package pillion --package pillion-saga --bins
 	$(call with,jaeger collector) python3 tests/tracing/run.py $(BUILD)/debug/pillion
 
-outbox-examples: ## Run every example of docs/outbox.md, including those that fetch packages: SQL, Rust, Python, Go, Node.js, Java; ONLY=go
+outbox-examples: ## Run every example of docs/outbox.md, including those that fetch packages: SQL, Rust, Python, Go, Node.js, Java, SQLAlchemy, Django, Prisma; ONLY=go
 	$(CARGO) build --package pillion --package pillion-outbox-example
 	$(if $(ONLY),,$(CARGO) test --package pillion-outbox --features sqlx/runtime-tokio)
 	$(CARGO) test --package pillion-tests --test end_to_end -- --include-ignored \
