@@ -3,7 +3,7 @@
 //	outbox write POSTGRES ORDERS                  places orders; every fifth is rolled back
 //	outbox read POSTGRES BOOTSTRAP GROUP RECORDS  takes payment for each once; ends after so many records
 //
-// Both print `event id <tab> traceparent`: of each event committed, and of each acted upon.
+// Both print the id of each event that took effect and the traceparent of their span; `read` adds the parent span's id.
 package main
 
 import (
@@ -13,20 +13,23 @@ import (
 	"log"
 	"os"
 	"strconv"
+	"time"
 
 	"github.com/google/uuid"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"go.opentelemetry.io/otel"
 	"go.opentelemetry.io/otel/propagation"
-	"go.opentelemetry.io/otel/sdk/trace"
+	sdktrace "go.opentelemetry.io/otel/sdk/trace"
+	"go.opentelemetry.io/otel/trace"
 )
 
 var errSoldOut = errors.New("sold out")
 
 func main() {
-	otel.SetTracerProvider(trace.NewTracerProvider())
+	otel.SetTracerProvider(sdktrace.NewTracerProvider())
 	otel.SetTextMapPropagator(propagation.NewCompositeTextMapPropagator(propagation.TraceContext{}, propagation.Baggage{}))
 	if err := run(context.Background(), os.Args[1:]); err != nil {
 		log.Fatal(err)
@@ -59,10 +62,22 @@ func write(ctx context.Context, pool *pgxpool.Pool, orders int64) error {
 		} else if err != nil {
 			return err
 		}
-		of := span.SpanContext()
-		fmt.Printf("%s\t00-%s-%s-%s\n", eventID, of.TraceID(), of.SpanID(), of.TraceFlags())
+		fmt.Printf("%s\t%s\n", eventID, traceparent(span))
 	}
 	return nil
+}
+
+func traceparent(span trace.Span) string {
+	ids := span.SpanContext()
+	return fmt.Sprintf("00-%s-%s-%s", ids.TraceID(), ids.SpanID(), ids.TraceFlags())
+}
+
+func report(eventID string, span trace.Span) {
+	var parent trace.SpanID
+	if sampled, ok := span.(sdktrace.ReadOnlySpan); ok {
+		parent = sampled.Parent().SpanID()
+	}
+	fmt.Printf("%s\t%s\t%s\n", eventID, traceparent(span), parent)
 }
 
 // region: write
@@ -115,6 +130,8 @@ func read(ctx context.Context, pool *pgxpool.Pool, bootstrap, group string, reco
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), // the default is ReadUncommitted
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.DisableAutoCommit(),
+		kgo.MetadataMaxAge(5*time.Second), // finds a new topic; the default is five minutes
+		kgo.KeepRetryableFetchErrors(),    // otherwise it waits silently
 	)
 	if err != nil {
 		return err
@@ -122,8 +139,12 @@ func read(ctx context.Context, pool *pgxpool.Pool, bootstrap, group string, reco
 	defer client.Close()
 	for records > 0 {
 		fetches := client.PollFetches(ctx)
-		if err := fetches.Err(); err != nil {
-			return err
+		for _, failure := range fetches.Errors() {
+			// The topic does not exist until its first event is published, which is a retriable error.
+			if !kerr.IsRetriable(failure.Err) {
+				return failure.Err
+			}
+			log.Printf("waiting for %s: %v", failure.Topic, failure.Err)
 		}
 		for _, record := range fetches.Records() {
 			if err := takePayment(ctx, pool, record); err != nil {
@@ -140,10 +161,13 @@ func read(ctx context.Context, pool *pgxpool.Pool, bootstrap, group string, reco
 }
 
 func takePayment(ctx context.Context, pool *pgxpool.Pool, record *kgo.Record) error {
-	headers := map[string]string{}
+	headers := propagation.MapCarrier{}
 	for _, header := range record.Headers {
 		headers[header.Key] = string(header.Value)
 	}
+	ctx = otel.GetTextMapPropagator().Extract(ctx, headers)
+	ctx, span := otel.Tracer("example").Start(ctx, "process "+record.Topic, trace.WithSpanKind(trace.SpanKindConsumer))
+	defer span.End()
 	isFirst := false
 	// The effect and the memory of it, together.
 	err := pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error {
@@ -162,7 +186,7 @@ func takePayment(ctx context.Context, pool *pgxpool.Pool, record *kgo.Record) er
 		return nil
 	})
 	if err == nil && isFirst {
-		fmt.Printf("%s\t%s\n", headers["id"], headers["traceparent"])
+		report(headers["id"], span)
 	}
 	return err
 }

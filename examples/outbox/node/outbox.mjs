@@ -3,10 +3,11 @@
 //   outbox.mjs write POSTGRES ORDERS                  places orders; every fifth is rolled back
 //   outbox.mjs read POSTGRES BOOTSTRAP GROUP RECORDS  takes payment for each once; ends after so many records
 //
-// Both print `event id <tab> traceparent`: of each event committed, and of each acted upon.
+// Both print the id of each event that took effect and the traceparent of their span; `read` adds the parent span's id.
 
 import { randomUUID } from "node:crypto";
-import { context, propagation, trace } from "@opentelemetry/api";
+import { setTimeout } from "node:timers/promises";
+import { context, propagation, ROOT_CONTEXT, SpanKind, trace } from "@opentelemetry/api";
 import { NodeTracerProvider } from "@opentelemetry/sdk-trace-node";
 import { Kafka, logLevel } from "kafkajs";
 import pg from "pg";
@@ -62,14 +63,14 @@ async function read(pool, bootstrap, group, records) {
   const kafka = new Kafka({ brokers: [bootstrap], logLevel: logLevel.WARN });
   const consumer = kafka.consumer({ groupId: group, readUncommitted: false }); // false is the default
   await consumer.connect();
-  await consumer.subscribe({ topics: ["outbox.event.order"], fromBeginning: true });
+  await subscribe(consumer, "outbox.event.order");
   await new Promise((resolve, reject) => {
     consumer.on(consumer.events.CRASH, ({ payload }) => reject(payload.error));
     consumer.run({
       autoCommit: false,
       eachMessage: async ({ topic, partition, message }) => {
         if (records === 0) return;
-        await takePayment(pool, message);
+        await inConsumerSpan(topic, message, (span) => takePayment(pool, message, span));
         const next = String(BigInt(message.offset) + 1n);
         await consumer.commitOffsets([{ topic, partition, offset: next }]); // only then: a crash before it repeats
         if (--records === 0) resolve();
@@ -79,7 +80,29 @@ async function read(pool, bootstrap, group, records) {
   await consumer.disconnect();
 }
 
-async function takePayment(pool, message) {
+/** Waits for the topic, which does not exist until its first event is published. */
+async function subscribe(consumer, topic) {
+  for (;;) {
+    try {
+      return await consumer.subscribe({ topics: [topic], fromBeginning: true });
+    } catch (error) {
+      if (error.type !== "UNKNOWN_TOPIC_OR_PARTITION") throw error;
+      console.error(`waiting for ${topic}`);
+      await setTimeout(1000);
+    }
+  }
+}
+
+/** Runs `work` in a span that continues the message's trace. */
+function inConsumerSpan(topic, message, work) {
+  // The propagator ignores the Buffers that kafkajs returns.
+  const headers = Object.entries(message.headers).map(([name, value]) => [name, value?.toString()]);
+  const parent = propagation.extract(ROOT_CONTEXT, Object.fromEntries(headers));
+  return trace.getTracer("example").startActiveSpan(`process ${topic}`, { kind: SpanKind.CONSUMER }, parent,
+    (span) => work(span).finally(() => span.end()));
+}
+
+async function takePayment(pool, message, span) {
   const eventId = message.headers.id.toString();
   const isFirst = await inTransaction(pool, async (client) => { // the effect and the memory of it, together
     const remember = "INSERT INTO inbox (event_id) VALUES ($1) ON CONFLICT DO NOTHING";
@@ -89,18 +112,21 @@ async function takePayment(pool, message) {
     }
     return isFirst;
   });
-  if (isFirst) console.log(`${eventId}\t${message.headers.traceparent}`);
+  if (isFirst) console.log(`${eventId}\t${traceparent(span)}\t${span.parentSpanContext?.spanId ?? ""}`);
 }
 // endregion
 
+function traceparent(span) {
+  const { traceId, spanId, traceFlags } = span.spanContext();
+  return `00-${traceId}-${spanId}-${traceFlags.toString(16).padStart(2, "0")}`;
+}
+
 async function write(pool, orders) {
-  new NodeTracerProvider().register();
   for (let orderId = 1; orderId <= orders; orderId++) {
     await trace.getTracer("example").startActiveSpan("place order", async (span) => {
       try {
         const eventId = await placeOrder(pool, orderId, orderId % 5 !== 0);
-        const { traceId, spanId, traceFlags } = span.spanContext();
-        console.log(`${eventId}\t00-${traceId}-${spanId}-${traceFlags.toString(16).padStart(2, "0")}`);
+        console.log(`${eventId}\t${traceparent(span)}`);
       } catch (error) {
         if (!(error instanceof SoldOut)) throw error;
       } finally {
@@ -110,6 +136,7 @@ async function write(pool, orders) {
   }
 }
 
+new NodeTracerProvider().register();
 const [command, postgres, ...rest] = process.argv.slice(2);
 const pool = new pg.Pool({ connectionString: postgres });
 if (command === "write") await write(pool, Number(rest[0]));

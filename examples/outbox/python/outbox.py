@@ -3,24 +3,28 @@
     outbox.py write POSTGRES ORDERS                  places orders; every fifth is rolled back
     outbox.py read POSTGRES BOOTSTRAP GROUP RECORDS  takes payment for each once; ends after so many records
 
-Both print `event id <tab> traceparent`: of each event committed, and of each acted upon. Without OpenTelemetry, which is
-optional here, there is no traceparent.
+Both print the id of each event that took effect and the traceparent of their span; `read` adds the parent span's id.
+Without OpenTelemetry, which is optional here, they print only the event's id.
 """
 
 import sys
 import uuid
+from contextlib import nullcontext
 
 import psycopg
-from confluent_kafka import Consumer, KafkaException
+from confluent_kafka import Consumer, KafkaError, KafkaException
 from psycopg.types.json import Jsonb
 
 try:
+    from opentelemetry import trace
     from opentelemetry.sdk.trace import TracerProvider
-    from trace_context import trace_context
+    from trace_context import consumer_span, trace_context
 
-    tracer = TracerProvider().get_tracer("example")
+    trace.set_tracer_provider(TracerProvider())
+    start_span = trace.get_tracer("example").start_as_current_span
 except ModuleNotFoundError:
-    trace_context, tracer = (lambda: None), None
+    trace_context = lambda: None
+    start_span = consumer_span = lambda *_: nullcontext()
 
 
 class SoldOut(Exception):
@@ -50,21 +54,21 @@ def read(connection, bootstrap, group, records):
         "isolation.level": "read_committed",  # librdkafka's default; Java's is read_uncommitted
         "auto.offset.reset": "earliest",
         "enable.auto.commit": False,
+        "topic.metadata.refresh.interval.ms": 5000,  # finds a new topic; the default is five minutes
     })
     consumer.subscribe(["outbox.event.order"])
     for _ in range(records):
         record = receive(consumer)
         headers = {name: value.decode() for name, value in record.headers()}
-        with connection.transaction():  # the effect and the memory of it, together
+        with consumer_span(record.topic(), headers) as span, connection.transaction():
             remember = "INSERT INTO inbox (event_id) VALUES (%s) ON CONFLICT DO NOTHING"
             is_first = connection.execute(remember, [headers["id"]]).rowcount == 1
             if is_first:
                 connection.execute("INSERT INTO payments (order_id) VALUES (%s)", [int(record.key())])
         consumer.commit(record, asynchronous=False)  # only then: a crash before it repeats the record
         if is_first:
-            print(headers["id"], headers.get("traceparent", ""), sep="\t", flush=True)
+            report(headers["id"], span)
     consumer.close()
-# endregion
 
 
 def receive(consumer):
@@ -72,23 +76,31 @@ def receive(consumer):
         record = consumer.poll(1.0)
         if record is None:
             continue
-        if record.error() is None:
+        error = record.error()
+        if error is None:
             return record
-        if not record.error().retriable():
-            raise KafkaException(record.error())
+        # The topic does not exist until its first event is published.
+        if error.code() != KafkaError.UNKNOWN_TOPIC_OR_PART and not error.retriable():
+            raise KafkaException(error)
+        print("waiting:", error.str(), file=sys.stderr)
+# endregion
+
+
+def report(event_id, span):
+    fields = [event_id]
+    if span:
+        context = span.get_span_context()
+        fields.append(f"00-{context.trace_id:032x}-{context.span_id:016x}-{context.trace_flags:02x}")
+        if span.parent:
+            fields.append(f"{span.parent.span_id:016x}")
+    print(*fields, sep="\t", flush=True)
 
 
 def write(connection, orders):
     for order_id in range(1, orders + 1):
         try:
-            if tracer is None:
-                print(place_order(connection, order_id, order_id % 5 != 0), "", sep="\t", flush=True)
-                continue
-            with tracer.start_as_current_span("place order") as span:
-                event_id = place_order(connection, order_id, order_id % 5 != 0)
-                context = span.get_span_context()
-                traceparent = f"00-{context.trace_id:032x}-{context.span_id:016x}-{context.trace_flags:02x}"
-                print(event_id, traceparent, sep="\t", flush=True)
+            with start_span("place order") as span:
+                report(place_order(connection, order_id, order_id % 5 != 0), span)
         except SoldOut:
             pass
 

@@ -1,13 +1,16 @@
 //! The programs of examples/outbox against a real Postgres and `pillion run`: what each writes arrives once, with the
-//! trace of the span that wrote it, and a second delivery has no second effect.
+//! trace of the span that wrote it, the consumer continues that trace, and a second delivery has no second effect.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail, ensure};
 use pillion_test_kit::postgres::{Rows, until_streaming};
-use pillion_test_kit::{PATIENCE, Pillion, Running, program, succeed, tool};
+use pillion_test_kit::{PATIENCE, Pillion, Running, program, succeed, tool, wait_for};
 use pillion_test_postgres::Server;
+use tokio::process::Command;
 use tokio::time::timeout;
 use tokio_postgres::Client;
 
@@ -17,6 +20,9 @@ const ORDERS: usize = 25;
 /// Every fifth order is rolled back.
 const COMMITTED: usize = 20;
 const TOPIC: &str = "outbox.event.order";
+/// The positions of the ids in a `traceparent`.
+const TRACE_ID: Range<usize> = 3..35;
+const SPAN_ID: Range<usize> = 36..52;
 
 /// A database, and pillion beside it.
 struct Shop {
@@ -33,8 +39,14 @@ impl Shop {
         for file in before {
             run_sql(&database, file).await?;
         }
+        Self::beside(postgres).await
+    }
+
+    async fn beside(postgres: Server) -> Result<Self> {
+        let database = postgres.connect().await?;
         let pillion = Pillion::server("run --auto-init --set num.partitions=3 --postgres").arg(postgres.url());
-        let pillion = pillion.start().await?;
+        // Otherwise the Java and Node.js consumers would create the topic that they should wait for.
+        let pillion = pillion.set(["auto.create.topics.enable=false"]).start().await?;
         until_streaming(&database, 1).await?;
         Ok(Self { postgres, database, pillion })
     }
@@ -71,16 +83,41 @@ async fn run_sql(database: &Client, file: &str) -> Result<()> {
     database.batch_execute(&sql).await.with_context(|| format!("{file} fails"))
 }
 
-/// What a program prints: an event's id and its `traceparent`.
+/// An event's id and a `traceparent`.
 type Line = (String, String);
 
-/// Runs a program to its end.
-async fn run(words: &[String], arguments: &[&str]) -> Result<Vec<Line>> {
-    let (program, rest) = words.split_first().context("a command has a first word")?;
-    let lines = timeout(PATIENCE, succeed(tool(program).args(rest).args(arguments))).await;
-    let lines = lines.with_context(|| format!("{words:?} {arguments:?} hangs"))??;
-    let pair = |line: &str| line.split_once('\t').map(|(id, traceparent)| (id.to_owned(), traceparent.to_owned()));
-    lines.lines().map(|line| pair(line).with_context(|| format!("{words:?} printed {line:?}"))).collect()
+fn command(words: &[String], arguments: &[&str]) -> Command {
+    let mut command = tool(&words[0]);
+    command.args(&words[1..]).args(arguments);
+    command
+}
+
+/// Runs a program to its end, and returns its output.
+async fn run(words: &[String], arguments: &[&str]) -> Result<String> {
+    let output = timeout(PATIENCE, succeed(&mut command(words, arguments))).await;
+    output.with_context(|| format!("{words:?} {arguments:?} hangs"))?
+}
+
+/// Starts a consumer and waits until it reports the missing topic. The returned future gives its output.
+async fn waiting_consumer(mut command: Command) -> Result<impl Future<Output = Result<String>>> {
+    let log = tempfile::NamedTempFile::new()?;
+    let consumer = command.stdout(Stdio::piped()).stderr(log.reopen()?).spawn()?;
+    let logged = move || std::fs::read_to_string(&log).unwrap_or_default();
+    let reported = || async { Ok(logged().contains(TOPIC).then_some(())) };
+    wait_for("the consumer to report the missing topic", reported).await.with_context(&logged)?;
+    Ok(async move {
+        let output = timeout(PATIENCE, consumer.wait_with_output()).await.with_context(&logged)??;
+        ensure!(output.status.success(), "the consumer ended with {}:\n{}", output.status, logged());
+        Ok(String::from_utf8(output.stdout)?)
+    })
+}
+
+/// Sorts a program's lines, and splits each into the event's id, its span's `traceparent` and the parent span's id.
+fn fields(output: &str) -> Vec<[&str; 3]> {
+    let split = output.lines().map(|line| [0, 1, 2].map(|index| line.split('\t').nth(index).unwrap_or_default()));
+    let mut lines: Vec<_> = split.collect();
+    lines.sort_unstable();
+    lines
 }
 
 /// Sampled, and with or without the flag that says that the trace id is random.
@@ -91,28 +128,65 @@ fn is_traceparent(text: &str) -> bool {
 async fn check(words: &[String], is_traced: bool) -> Result<()> {
     let shop = Shop::open(&["service.sql"]).await?;
     let url = shop.postgres.url();
+    // One more event is written without a trace.
+    let events = (COMMITTED + 1).to_string();
+    let consumer = waiting_consumer(command(words, &["read", &url, shop.broker(), "first", &events])).await?;
     let written = run(words, &["write", &url, &ORDERS.to_string()]).await?;
+    let written = fields(&written);
     assert_eq!(written.len(), COMMITTED, "one in five was rolled back");
     assert_eq!(written.iter().collect::<BTreeSet<_>>().len(), COMMITTED);
-    for (_, traceparent) in &written {
-        assert_eq!(is_traceparent(traceparent), is_traced, "{traceparent:?}");
-    }
 
     let header = |record: &Consumed, name| record.header(name).unwrap_or_default().to_owned();
     let published = shop.published("written").await?;
     let mut arrived: Vec<Line> =
         published.iter().map(|record| (header(record, "id"), header(record, "traceparent"))).collect();
-    let mut expected = written.clone();
     arrived.sort();
-    expected.sort();
+    let expected: Vec<Line> = written.iter().map(|&[id, traceparent, _]| (id.into(), traceparent.into())).collect();
     assert_eq!(arrived, expected, "the committed events, each once, with the writer's span");
 
-    let mut acted_upon = run(words, &["read", &url, shop.broker(), "first", &COMMITTED.to_string()]).await?;
-    acted_upon.sort();
-    assert_eq!(acted_upon, expected);
-    let again = run(words, &["read", &url, shop.broker(), "second", &COMMITTED.to_string()]).await?;
-    assert_eq!(again, [], "another group is given every record again, and its inbox knows them");
-    assert_eq!((shop.count("orders").await?, shop.count("payments").await?), (COMMITTED, COMMITTED));
+    Rows::of("order").key(0).insert(&shop.database).await?;
+    let handled = consumer.await?;
+    let handled = fields(&handled);
+    assert_eq!(handled.len(), COMMITTED + 1);
+    for [id, writer, _] in written {
+        let &[_, reader, parent] = handled.iter().find(|line| line[0] == id).context("an event was not handled")?;
+        assert_eq!([writer, reader].map(is_traceparent), [is_traced; 2], "{writer:?} {reader:?}");
+        if is_traced {
+            assert_eq!(reader[TRACE_ID], writer[TRACE_ID], "the consumer continues the trace");
+            assert_eq!(parent, &writer[SPAN_ID], "the writer's span is the parent");
+            assert_ne!(parent, &reader[SPAN_ID], "the consumer has its own span");
+        }
+    }
+    let again = run(words, &["read", &url, shop.broker(), "second", &events]).await?;
+    assert_eq!(again, "", "another group is given every record again, and its inbox knows them");
+    assert_eq!((shop.count("orders").await?, shop.count("payments").await?), (COMMITTED, COMMITTED + 1));
+    Ok(())
+}
+
+/// The tool's migration creates the same table as pillion would, and an event that the model writes is published.
+async fn check_model(kind: &str, script: &str) -> Result<()> {
+    const COLUMNS: &str = "SELECT string_agg(concat_ws(' ', column_name, data_type, character_maximum_length, \
+        datetime_precision, is_nullable, column_default IS NULL), ', ' ORDER BY column_name) \
+        FROM information_schema.columns WHERE table_name = $1";
+    let words = built(kind).await?;
+    let postgres = Server::start().await?;
+    let url = postgres.url();
+    let shell = async |script: &str| succeed(command(&words, &["sh", "-ec", script]).env("DATABASE_URL", &url)).await;
+    shell(". ./migrate.sh").await?;
+    let migrated: String = postgres.connect().await?.query_one(COLUMNS, &[&"outbox"]).await?.get(0);
+
+    let shop = Shop::beside(postgres).await?;
+    let id = shell(script).await?;
+    let published = shop.published("written").await?;
+    let [record] = &published[..] else { bail!("{} events were published", published.len()) };
+    assert_eq!((record.header("id"), record.header("type")), (Some(id.trim()), Some("OrderPlaced")));
+    assert_eq!(record.key.as_deref(), Some("42"));
+    let value: serde_json::Value = serde_json::from_str(record.value.as_deref().unwrap_or_default())?;
+    assert_eq!(value, serde_json::json!({"order": 42}));
+    assert!(record.header("traceparent").is_some_and(is_traceparent));
+
+    Pillion::new("outbox init --apply --table public.reference --postgres").arg(&url).succeed().await?;
+    assert_eq!(migrated, shop.database.query_one(COLUMNS, &[&"reference"]).await?.get::<_, String>(0));
     Ok(())
 }
 
@@ -201,4 +275,22 @@ fetched! {
     an_outbox_in_node: "node";
     an_outbox_in_java_with_jdbc: "java-jdbc";
     an_outbox_in_java_with_spring: "java-spring";
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "fetches packages: make outbox-examples"]
+async fn an_outbox_in_sqlalchemy() -> Result<()> {
+    check_model("sqlalchemy", "python place_order.py").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "fetches packages: make outbox-examples"]
+async fn an_outbox_in_django() -> Result<()> {
+    check_model("django", "python manage.py place_order").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "fetches packages: make outbox-examples"]
+async fn an_outbox_in_prisma() -> Result<()> {
+    check_model("prisma", "node place_order.mjs").await
 }

@@ -76,6 +76,10 @@ fn every_block_of_code_is_a_piece_of_a_program_that_runs() {
         assert!(blocks.len() >= least, "{document} has its blocks");
         assert_none(&blocks.iter().filter_map(|block| complaint(document, block, read)).collect::<Vec<_>>());
     }
+    // The other blocks of this page are diagrams and settings.
+    let document = "docs/tracing.md";
+    let marked = blocks(&read(document).unwrap()).into_iter().filter(|block| block.before.contains("examples/"));
+    assert_none(&marked.filter_map(|block| complaint(document, &block, read)).collect::<Vec<_>>());
 }
 
 #[test]

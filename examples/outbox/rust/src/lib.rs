@@ -1,15 +1,20 @@
-//! What both programs share: their command line, traces that go nowhere but into the rows, and the Kafka consumer.
+//! What both programs share: their command line, tracing, and the Kafka consumer.
 //!
 //! ```text
 //! PROGRAM write POSTGRES ORDERS                  places orders; every fifth is rolled back
 //! PROGRAM read POSTGRES BOOTSTRAP GROUP RECORDS  takes payment for each once; ends after so many records
 //! ```
 //!
-//! Both print `event id <tab> traceparent`: of each event committed, and of each acted upon.
+//! Both print the id of each event that took effect and the traceparent of their span; `read` adds the parent
+//! span's id.
+
+#[doc(hidden)]
+pub mod internal;
 
 use anyhow::{Context as _, Result, bail};
-use opentelemetry::trace::{TraceContextExt as _, TracerProvider as _};
-use opentelemetry_sdk::trace::SdkTracerProvider;
+use opentelemetry::trace::{SpanContext, TraceContextExt as _, TracerProvider as _};
+use opentelemetry_sdk::error::OTelSdkResult;
+use opentelemetry_sdk::trace::{SdkTracerProvider, SpanData, SpanExporter};
 use rdkafka::ClientConfig;
 use rdkafka::consumer::{Consumer as _, StreamConsumer};
 use rdkafka::message::{BorrowedMessage, Headers as _, Message as _};
@@ -49,7 +54,7 @@ pub enum Order {
 /// # Errors
 /// When the command line is another.
 pub fn begin() -> Result<Order> {
-    let tracer = SdkTracerProvider::builder().build().tracer("example");
+    let tracer = SdkTracerProvider::builder().with_simple_exporter(PrintPayments).build().tracer("example");
     tracing_subscriber::registry().with(tracing_opentelemetry::layer().with_tracer(tracer)).init();
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match &arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
@@ -76,6 +81,7 @@ pub fn consumer(bootstrap: &str, group: &str) -> Result<StreamConsumer> {
         .set("isolation.level", "read_committed") // librdkafka's default; Java's is read_uncommitted
         .set("auto.offset.reset", "earliest")
         .set("enable.auto.commit", "false")
+        .set("topic.metadata.refresh.interval.ms", "5000") // finds a new topic; the default is five minutes
         .create()?;
     consumer.subscribe(&[TOPIC])?;
     Ok(consumer)
@@ -111,8 +117,25 @@ pub fn order_id(record: &BorrowedMessage<'_>) -> Result<i64> {
 /// The `traceparent` of a span.
 #[must_use]
 pub fn traceparent(span: &tracing::Span) -> String {
-    let context = span.context();
-    let span = context.span();
-    let span = span.span_context();
+    format_traceparent(span.context().span().span_context())
+}
+
+fn format_traceparent(span: &SpanContext) -> String {
     format!("00-{}-{}-{:02x}", span.trace_id(), span.span_id(), span.trace_flags().to_u8())
+}
+
+/// Prints each span that has logged an `event_id`. A real service would use an OTLP exporter.
+#[derive(Debug)]
+struct PrintPayments;
+
+impl SpanExporter for PrintPayments {
+    fn export(&self, spans: Vec<SpanData>) -> impl Future<Output = OTelSdkResult> + Send {
+        for span in spans {
+            let mut fields = span.events.iter().flat_map(|event| &event.attributes);
+            if let Some(id) = fields.find(|field| field.key.as_str() == "event_id") {
+                println!("{}\t{}\t{}", id.value, format_traceparent(&span.span_context), span.parent_span_id);
+            }
+        }
+        std::future::ready(Ok(()))
+    }
 }

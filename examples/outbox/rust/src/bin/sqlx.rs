@@ -3,11 +3,12 @@
 use anyhow::{Result, ensure};
 use pillion_outbox::Event;
 use pillion_outbox::sqlx::{inbox, outbox};
-use pillion_outbox_example::{Order, begin, consumer, event_id, header, order_id, traceparent};
+use pillion_outbox_example::internal::{consumer_span, receive};
+use pillion_outbox_example::{Order, begin, consumer, event_id, order_id, traceparent};
 use rdkafka::consumer::{CommitMode, Consumer as _};
 use serde_json::json;
 use sqlx::PgPool;
-use tracing::{Instrument as _, info_span};
+use tracing::{Instrument as _, info, info_span};
 use uuid::Uuid;
 
 #[tokio::main]
@@ -47,19 +48,23 @@ async fn place_order(pool: &PgPool, order_id: i64, in_stock: bool) -> Result<Uui
 async fn read(pool: &PgPool, bootstrap: &str, group: &str, records: usize) -> Result<()> {
     let consumer = consumer(bootstrap, group)?;
     for _ in 0..records {
-        let record = consumer.recv().await?;
-        let (event_id, order_id) = (event_id(&record)?, order_id(&record)?);
-        let mut transaction = pool.begin().await?;
-        let is_first = inbox::once(&mut transaction, event_id).await?;
-        if is_first {
-            let pay = "INSERT INTO payments (order_id) VALUES ($1)";
-            sqlx::query(pay).bind(order_id).execute(&mut *transaction).await?;
-        }
-        transaction.commit().await?; // the effect and the memory of it, together
+        let record = receive(&consumer).await?;
+        take_payment(pool, event_id(&record)?, order_id(&record)?).instrument(consumer_span(&record)).await?;
         consumer.commit_message(&record, CommitMode::Sync)?; // only then: a crash before it repeats the record
-        if is_first {
-            println!("{event_id}\t{}", header(&record, "traceparent")?);
-        }
+    }
+    Ok(())
+}
+
+async fn take_payment(pool: &PgPool, event_id: Uuid, order_id: i64) -> Result<()> {
+    let mut transaction = pool.begin().await?;
+    let is_first = inbox::once(&mut transaction, event_id).await?;
+    if is_first {
+        let pay = "INSERT INTO payments (order_id) VALUES ($1)";
+        sqlx::query(pay).bind(order_id).execute(&mut *transaction).await?;
+    }
+    transaction.commit().await?; // the effect and the memory of it, together
+    if is_first {
+        info!(%event_id, "paid");
     }
     Ok(())
 }

@@ -2,11 +2,12 @@
 
 use anyhow::{Result, ensure};
 use pillion_outbox::{Event, inbox, outbox};
-use pillion_outbox_example::{Order, begin, consumer, event_id, header, order_id, traceparent};
+use pillion_outbox_example::internal::{consumer_span, receive};
+use pillion_outbox_example::{Order, begin, consumer, event_id, order_id, traceparent};
 use rdkafka::consumer::{CommitMode, Consumer as _};
 use serde_json::json;
 use tokio_postgres::{Client, NoTls};
-use tracing::{Instrument as _, info_span};
+use tracing::{Instrument as _, info, info_span};
 use uuid::Uuid;
 
 #[tokio::main]
@@ -51,19 +52,23 @@ async fn place_order(client: &mut Client, order_id: i64, in_stock: bool) -> Resu
 async fn read(client: &mut Client, bootstrap: &str, group: &str, records: usize) -> Result<()> {
     let consumer = consumer(bootstrap, group)?;
     for _ in 0..records {
-        let record = consumer.recv().await?;
-        let (event_id, order_id) = (event_id(&record)?, order_id(&record)?);
-        let transaction = client.transaction().await?;
-        let is_first = inbox::once(&transaction, event_id).await?;
-        if is_first {
-            let pay = "INSERT INTO payments (order_id) VALUES ($1)";
-            transaction.execute(pay, &[&order_id]).await?;
-        }
-        transaction.commit().await?; // the effect and the memory of it, together
+        let record = receive(&consumer).await?;
+        take_payment(client, event_id(&record)?, order_id(&record)?).instrument(consumer_span(&record)).await?;
         consumer.commit_message(&record, CommitMode::Sync)?; // only then: a crash before it repeats the record
-        if is_first {
-            println!("{event_id}\t{}", header(&record, "traceparent")?);
-        }
+    }
+    Ok(())
+}
+
+async fn take_payment(client: &mut Client, event_id: Uuid, order_id: i64) -> Result<()> {
+    let transaction = client.transaction().await?;
+    let is_first = inbox::once(&transaction, event_id).await?;
+    if is_first {
+        let pay = "INSERT INTO payments (order_id) VALUES ($1)";
+        transaction.execute(pay, &[&order_id]).await?;
+    }
+    transaction.commit().await?; // the effect and the memory of it, together
+    if is_first {
+        info!(%event_id, "paid");
     }
     Ok(())
 }

@@ -1,7 +1,6 @@
 package shop.jdbc;
 
 import io.opentelemetry.api.GlobalOpenTelemetry;
-import io.opentelemetry.api.trace.Span;
 import io.opentelemetry.api.trace.propagation.W3CTraceContextPropagator;
 import io.opentelemetry.context.propagation.ContextPropagators;
 import io.opentelemetry.sdk.OpenTelemetrySdk;
@@ -18,6 +17,7 @@ import java.util.UUID;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.common.serialization.StringDeserializer;
+import shop.Report;
 import shop.TraceContext;
 
 /**
@@ -28,7 +28,7 @@ import shop.TraceContext;
  * Outbox read POSTGRES BOOTSTRAP GROUP RECORDS  takes payment for each once; ends after so many records
  * </pre>
  *
- * Both print `event id tab traceparent`: of each event committed, and of each acted upon.
+ * Both print the id of each event that took effect and the traceparent of their span; `read` adds the parent span's id.
  */
 public final class Outbox {
     static final class SoldOut extends RuntimeException {}
@@ -57,19 +57,13 @@ public final class Outbox {
         for (int orderId = 1; orderId <= orders; orderId++) {
             var span = GlobalOpenTelemetry.getTracer("example").spanBuilder("place order").startSpan();
             try (var current = span.makeCurrent()) {
-                print(placeOrder(connection, orderId, orderId % 5 != 0), span);
+                Report.print(placeOrder(connection, orderId, orderId % 5 != 0));
             } catch (SoldOut asIntended) {
                 // No order and no event.
             } finally {
                 span.end();
             }
         }
-    }
-
-    private static void print(UUID eventId, Span span) {
-        var context = span.getSpanContext();
-        System.out.println(eventId + "\t00-" + context.getTraceId() + "-" + context.getSpanId() + "-"
-                + context.getTraceFlags().asHex());
     }
 
     // region: write
@@ -110,11 +104,11 @@ public final class Outbox {
                 "auto.offset.reset", "earliest",
                 "enable.auto.commit", false);
         try (var consumer = new KafkaConsumer<>(settings, new StringDeserializer(), new StringDeserializer())) {
-            consumer.subscribe(List.of("outbox.event.order"));
+            consumer.subscribe(List.of("outbox.event.order")); // poll waits for a topic that does not exist yet
             connection.setAutoCommit(false);
             while (records > 0) {
                 for (var record : consumer.poll(Duration.ofSeconds(1))) {
-                    takePayment(connection, record);
+                    TraceContext.inConsumerSpan(record, () -> takePayment(connection, record));
                     records--;
                 }
                 consumer.commitSync(); // only after the effects: a crash before it repeats the records
@@ -140,7 +134,7 @@ public final class Outbox {
             throw failure;
         }
         if (isFirst) {
-            System.out.println(eventId + "\t" + header(record, "traceparent"));
+            Report.print(eventId);
         }
     }
     // endregion

@@ -10,6 +10,7 @@ import java.util.HashMap;
 import java.util.Map;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.autoconfigure.SpringBootApplication;
+import shop.Report;
 
 /**
  * Writes an outbox and reads its events, with Spring Boot.
@@ -19,7 +20,7 @@ import org.springframework.boot.autoconfigure.SpringBootApplication;
  * Application read POSTGRES BOOTSTRAP GROUP RECORDS  takes payment for each once; ends after so many records
  * </pre>
  *
- * Both print `event id tab traceparent`: of each event committed, and of each acted upon.
+ * Both print the id of each event that took effect and the traceparent of their span; `read` adds the parent span's id.
  */
 @SpringBootApplication
 public class Application {
@@ -54,10 +55,7 @@ public class Application {
         for (int orderId = 1; orderId <= count; orderId++) {
             var span = GlobalOpenTelemetry.getTracer("example").spanBuilder("place order").startSpan();
             try (var current = span.makeCurrent()) {
-                var eventId = orders.place(orderId, orderId % 5 != 0);
-                var context = span.getSpanContext();
-                System.out.println(eventId + "\t00-" + context.getTraceId() + "-" + context.getSpanId() + "-"
-                        + context.getTraceFlags().asHex());
+                Report.print(orders.place(orderId, orderId % 5 != 0));
             } catch (Orders.SoldOut asIntended) {
                 // No order and no event.
             } finally {

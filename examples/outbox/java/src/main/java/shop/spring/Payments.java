@@ -10,6 +10,8 @@ import org.springframework.messaging.handler.annotation.Header;
 import org.springframework.messaging.handler.annotation.Payload;
 import org.springframework.stereotype.Component;
 import org.springframework.transaction.support.TransactionTemplate;
+import shop.Report;
+import shop.TraceContext;
 
 /** Takes payment for orders. */
 @Component
@@ -28,8 +30,12 @@ class Payments {
     // region: read
     /** The container commits the record's offset after this returns: a crash before that repeats the record. */
     @KafkaListener(topics = "outbox.event.order")
-    void orderPlaced(@Payload ConsumerRecord<String, String> record,
-            @Header("id") String eventId, @Header("traceparent") String traceparent) {
+    void orderPlaced(@Payload ConsumerRecord<String, String> record, @Header("id") String eventId) {
+        TraceContext.inConsumerSpan(record, () -> takePayment(record, eventId));
+        done.countDown();
+    }
+
+    private void takePayment(ConsumerRecord<String, String> record, String eventId) {
         var isFirst = transaction.execute(status -> { // the effect and the memory of it, together
             var remember = "INSERT INTO inbox (event_id) VALUES (?::uuid) ON CONFLICT DO NOTHING";
             if (database.sql(remember).param(eventId).update() == 0) {
@@ -39,9 +45,8 @@ class Payments {
             return true;
         });
         if (isFirst) {
-            System.out.println(eventId + "\t" + traceparent);
+            Report.print(eventId);
         }
-        done.countDown();
     }
     // endregion
 }
