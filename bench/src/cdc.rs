@@ -5,6 +5,7 @@
 //! connector and broker, our connector in front of Apache Kafka, Debezium in front of Apache Kafka. Figures are medians
 //! over the rounds; every measurement is also a JSON line in a file.
 
+mod application;
 pub(crate) mod backlog;
 pub(crate) mod capture;
 mod consumer;
@@ -76,7 +77,7 @@ does not. Walsender: pg_recvlogical to /dev/null. Rates count from when the wals
 rows, CPU is connector and broker, user and system. Latency counts from the commit's acknowledgement.";
 
 /// The settings of someone who runs Debezium for low latency and high throughput.
-const TUNED_DEBEZIUM: [&str; 5] = [
+pub(crate) const TUNED_DEBEZIUM: [&str; 5] = [
     "poll.interval.ms=5",
     "max.batch.size=8192",
     "max.queue.size=32768",

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use pillion_wire::frame::{decode_response, encode_request};
-use pillion_wire::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
+use pillion_wire::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig};
 use pillion_wire::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use pillion_wire::messages::metadata::MetadataRequestTopic;
 use pillion_wire::messages::{
@@ -82,16 +82,32 @@ impl Connection {
 
     /// Creates a topic and waits until each of its partitions takes requests.
     pub(crate) fn create_topic(&mut self, name: &str, partitions: i32, configs: &[(&str, &str)]) -> Result<()> {
+        self.create_topic_on(&[], name, partitions, configs)
+    }
+
+    /// Like [`Connection::create_topic`], with a replica on each of `nodes` if there are any. The first is the leader.
+    pub(crate) fn create_topic_on(
+        &mut self,
+        nodes: &[i32],
+        name: &str,
+        partitions: i32,
+        configs: &[(&str, &str)],
+    ) -> Result<()> {
         let configs = configs
             .iter()
             .map(|(key, value)| CreatableTopicConfig { name: (*key).to_owned(), value: Some((*value).to_owned()) });
-        let topic = CreatableTopic {
+        let mut topic = CreatableTopic {
             name: name.to_owned(),
             num_partitions: partitions,
             replication_factor: 1,
             configs: configs.collect(),
             ..CreatableTopic::default()
         };
+        if !nodes.is_empty() {
+            let assign = |partition_index| CreatableReplicaAssignment { partition_index, broker_ids: nodes.to_vec() };
+            topic.assignments = (0..partitions).map(assign).collect();
+            (topic.num_partitions, topic.replication_factor) = (-1, -1);
+        }
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..CreateTopicsRequest::default() };
         let response = self.ask(&request, 5)?;
         let result = response.topics.first().context("the CreateTopics response is empty")?;
@@ -115,6 +131,11 @@ impl Connection {
 
     /// How many partitions a topic has.
     pub(crate) fn partitions(&mut self, topic: &str) -> Result<i32> {
+        Ok(self.in_sync_replicas(topic)?.len() as i32)
+    }
+
+    /// The number of in-sync replicas of each partition.
+    pub(crate) fn in_sync_replicas(&mut self, topic: &str) -> Result<Vec<usize>> {
         let name = MetadataRequestTopic { name: Some(topic.to_owned()), ..MetadataRequestTopic::default() };
         let request = MetadataRequest {
             topics: Some(vec![name]),
@@ -124,7 +145,7 @@ impl Connection {
         let response = self.ask(&request, 9)?;
         let topic = response.topics.first().context("the Metadata response is empty")?;
         ensure!(topic.error_code == 0, "the topic: {}", error_name(topic.error_code));
-        Ok(topic.partitions.len() as i32)
+        Ok(topic.partitions.iter().map(|partition| partition.isr_nodes.len()).collect())
     }
 
     /// The end offset of each partition; waits while a partition has no leader yet.

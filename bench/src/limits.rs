@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use clap::Args;
-use rustix::fs::{FallocateFlags, fallocate};
+use rustix::fs::{FallocateFlags, MemfdFlags, fallocate, memfd_create, sendfile};
 
 use crate::figures::Figures;
 use crate::latency::Latencies;
@@ -25,6 +25,8 @@ const SMALL_BYTES: usize = 4 << 10;
 const LARGE_BYTES: usize = 4 << 20;
 /// Bytes sent at once over loopback.
 const SEND_BYTES: usize = 128 << 10;
+
+const MIB: usize = 1 << 20;
 
 /// Measure what this machine can do without a broker
 #[derive(Debug, Clone, Args)]
@@ -57,9 +59,74 @@ impl Limits {
 /// ago. A virtual machine gives free pages back to its host, and a page cache that gets such ones fills at half the speed.
 pub(crate) fn settle(memory_bytes: u64) {
     rustix::fs::sync();
+    std::hint::black_box(vec![1_u8; (memory_bytes as usize).min(free_bytes() / 2)]);
+}
+
+fn free_bytes() -> usize {
     let system = rustix::system::sysinfo();
-    let free = system.freeram as usize * system.mem_unit as usize;
-    std::hint::black_box(vec![1_u8; (memory_bytes as usize).min(free / 2)]);
+    system.freeram as usize * system.mem_unit as usize
+}
+
+/// Touches free memory like [`settle`], whose effect lasts only about two seconds. This lasts until the result is dropped,
+/// because one page of each MiB stays allocated, and only whole free blocks of 2 MiB are returned to the host.
+pub(crate) fn warm_free_memory(bytes: u64) -> Result<File> {
+    let mut file = File::from(memfd_create("warm", MemfdFlags::CLOEXEC)?);
+    let (block, blocks) = (vec![1; MIB], (bytes as usize).min(free_bytes() / 2) / MIB);
+    (0..blocks).try_for_each(|_| file.write_all(&block))?;
+    for index in 0..blocks {
+        fallocate(&file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, (index * MIB) as u64, MIB as u64 - 1)?;
+    }
+    Ok(file)
+}
+
+/// Appends and syncs 1 MiB at a time, until the time is up or the file has `bytes_max`.
+pub(crate) fn write_and_sync_loop(path: &Path, bytes_max: u64, time: Duration) -> Result<Figures> {
+    let (mut file, bytes) = (File::create(path)?, random(MIB));
+    settle(0);
+    let (begun, mut written) = (Instant::now(), 0);
+    while begun.elapsed() < time && written < bytes_max {
+        file.write_all(&bytes)?;
+        file.sync_data()?;
+        written += MIB as u64;
+    }
+    let figures = Figures::of("mb_per_s", written as f64 / 1e6 / begun.elapsed().as_secs_f64());
+    std::fs::remove_file(path)?;
+    Ok(figures)
+}
+
+/// Sends a cached file of about `bytes` over loopback repeatedly, 1 MiB per call. With `is_on_request`, each call waits
+/// for a request, as a fetch does.
+pub(crate) fn sendfile_loop(path: &Path, bytes: u64, time: Duration, is_on_request: bool) -> Result<Figures> {
+    let (mut file, batch) = (File::create_new(path)?, random(BATCH_BYTES));
+    std::fs::remove_file(path)?;
+    (0..bytes.div_ceil(BATCH_BYTES as u64)).try_for_each(|_| file.write_all(&batch))?;
+    settle(0);
+    let (mut sender, mut receiver) = loopback_pair()?;
+    // It ends with an error when the receiver closes the connection.
+    let sending = thread::spawn(move || -> Result<()> {
+        for mut offset in (0..bytes - MIB as u64).step_by(MIB).cycle() {
+            if is_on_request {
+                sender.read_exact(&mut [0])?;
+            }
+            let mut remaining = MIB;
+            while remaining > 0 {
+                remaining -= sendfile(&sender, &file, Some(&mut offset), remaining)?;
+            }
+        }
+        Ok(())
+    });
+    let (begun, mut received, mut scratch) = (Instant::now(), 0, vec![0; MIB]);
+    while begun.elapsed() < time {
+        if is_on_request {
+            receiver.write_all(&[0])?;
+        }
+        socket::discard(&receiver, MIB, &mut scratch)?;
+        received += MIB;
+    }
+    let figures = Figures::of("mb_per_s", received as f64 / 1e6 / begun.elapsed().as_secs_f64());
+    drop(receiver);
+    let _ = sending.join();
+    Ok(figures)
 }
 
 fn random(length: usize) -> Vec<u8> {

@@ -32,6 +32,7 @@ mod load;
 mod memory;
 mod null;
 mod process;
+mod proxy;
 mod runner;
 mod server;
 mod socket;

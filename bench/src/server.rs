@@ -1,8 +1,10 @@
 //! Brokers under test: started in fresh folders on free ports, measured until they answer, always ended.
 
+mod cluster;
 mod kafka;
 
 use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -13,6 +15,7 @@ use pillion_test_kit::polling::poll;
 use pillion_test_kit::{Pillion, Process};
 use pillion_test_postgres::HeldPort;
 
+pub(crate) use self::cluster::Cluster;
 pub(crate) use self::kafka::KAFKA_PAUSE_SETTING;
 use crate::children::Child;
 use crate::connection::Connection;
@@ -123,8 +126,15 @@ impl Program {
                 command
             }
         };
-        let begun = Instant::now();
-        let mut child = Child::start(self.name(), wrap(command), &folder.join(format!("{}.log", self.name())))?;
+        Server::start(self.name(), wrap(command), broker, &folder.join(format!("{}.log", self.name())))
+    }
+}
+
+impl Server {
+    /// Runs `command`, and waits for the first response at `address`.
+    fn start(name: &str, command: Command, address: SocketAddr, log: &Path) -> Result<Self> {
+        let (begun, address) = (Instant::now(), address.to_string());
+        let mut child = Child::start(name, command, log)?;
         let responded = poll(&address, LOOK, START_WAIT_MAX, || {
             let response = Connection::open(&address).and_then(|mut connection| connection.greet());
             if response.is_ok() { Ok(Some(())) } else { child.check_running().map(|()| None) }
@@ -135,9 +145,7 @@ impl Program {
         let started_cpu = Process::new(child.id()).cpu_time()?;
         Ok(Server { child, address, started_in, started_cpu })
     }
-}
 
-impl Server {
     /// Its address.
     pub(crate) fn address(&self) -> &str {
         &self.address

@@ -18,7 +18,7 @@ use clap::Args;
 
 use self::mode::Mode;
 pub(crate) use self::mode::Telemetry;
-use self::sink::Sink;
+pub(crate) use self::sink::Sink;
 use crate::cdc::backlog::{self, Shape};
 use crate::cdc::database::Database;
 use crate::cdc::drain;

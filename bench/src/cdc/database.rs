@@ -1,5 +1,6 @@
 //! The Postgres under the suite: one of its own, and what is asked of it.
 
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -44,6 +45,23 @@ impl Database {
         let database = Self { runtime, server, client };
         database.execute(SCHEMA)?;
         Ok(database)
+    }
+
+    /// Starts one that has recycled WAL segments, as a long-running server does. Creating a segment stalls commits.
+    pub(crate) fn start_with_spare_wal() -> Result<Self> {
+        let database = Self::start()?;
+        database.execute(&"SELECT pg_logical_emit_message(false, '', ''), pg_switch_wal();".repeat(3))?;
+        database.execute("CHECKPOINT")?;
+        Ok(database)
+    }
+
+    pub(super) fn address(&self) -> SocketAddr {
+        ([127, 0, 0, 1], self.server.port()).into()
+    }
+
+    /// The CPU time of all its processes.
+    pub(super) fn cpu_time(&self) -> Result<Duration> {
+        Process::new(self.server.process_id()).cpu_time_with_children()
     }
 
     /// Where it answers.

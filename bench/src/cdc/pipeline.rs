@@ -3,102 +3,205 @@
 //!
 //! Each pipeline has its own PostgreSQL, so that its walsender never decodes the rows of another.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Context, Result, bail, ensure};
+use pillion_test_kit::Pillion;
 
-use super::TUNED_DEBEZIUM;
 use super::backlog::{self, KEYS, Shape, TOPIC};
 use super::database::Database;
 use super::kcat::Kcat;
-use super::relay::{Relay, Ways};
+use super::relay::{Ways, assignments};
 use super::writers::Writers;
-use crate::children::Paused;
+use super::{application, drain};
+use crate::children::{Child, OwnFolder, Paused};
 use crate::connection::Connection;
 use crate::figures::Figures;
 use crate::latency::Latencies;
 use crate::limits::settle;
 use crate::memory::with_peaks;
+use crate::process::Process;
+use crate::proxy::{Protocol, Proxy};
 use crate::runner::results::Side;
-use crate::server::{KAFKA_PAUSE_SETTING, Program};
+use crate::server::Cluster;
+use crate::tracing::Sink;
 
-const SLOT: &str = "compare";
 /// Seconds of each steady load that are not measured, in which the clients connect and learn of the topic.
-const LEAD_IN_SECONDS: u64 = 2;
-/// How long a consumer is given to connect before a backlog is released.
-const CONNECT_TIME: Duration = Duration::from_secs(1);
+const LEAD_IN_SECONDS: u64 = 1;
+/// How long a consumer is given to connect before a load starts.
+const CONNECT_TIME: Duration = Duration::from_millis(500);
+/// An OpenTelemetry SDK exports an incomplete batch after 5 s.
+const EXPORT_TIME: Duration = Duration::from_millis(5_500);
+const END_TXN_API_KEY: i16 = 26;
 
-/// A steady load of one-row transactions.
+/// The writes that a connector has to publish.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Steady {
-    /// Rows per second.
-    pub(crate) rate: u64,
-    /// Partitions of the topic, over which the keys are spread.
-    pub(crate) partitions: i32,
+pub(crate) enum Work {
+    /// One-row transactions at `rate` per second, whose keys are spread over the partitions.
+    Steady {
+        rate: u64,
+        partitions: i32,
+    },
+    Backlog(Shape),
+    /// See [`application`].
+    Application,
 }
 
-/// A connector that streams from its slot into its broker.
+impl Work {
+    /// Measures PostgreSQL alone. `pg_recvlogical` drains a backlog.
+    pub(crate) fn without_connector(self, database: &Database, seconds: u64) -> Result<Figures> {
+        match self {
+            Self::Steady { .. } => bail!("a steady load needs a connector"),
+            Self::Backlog(shape) => {
+                let backlog = backlog::write(database, shape, backlog_rows(shape, seconds))?;
+                settle(0);
+                drain::to_nowhere(database, &backlog)
+            }
+            Self::Application => application::run(database, seconds, |_| Ok(())),
+        }
+    }
+}
+
+fn backlog_rows(shape: Shape, seconds: u64) -> u64 {
+    seconds * if shape == Shape::Single { 40_000 } else { 60_000 }
+}
+
+/// The deployment of a connector.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Setup {
+    Loopback,
+    /// Every row is sampled, and spans are exported with the default queue size.
+    Traced,
+    /// Three brokers. Pillion's connector is part of `pillion run`.
+    Replicated,
+    /// The connector reaches PostgreSQL through a proxy with this round-trip time.
+    RemotePostgres(Duration),
+    /// The connector reaches Kafka through a proxy with this round-trip time.
+    RemoteKafka(Duration),
+}
+
+impl Setup {
+    pub(crate) fn nodes(self) -> i32 {
+        if self == Self::Replicated { 3 } else { 1 }
+    }
+}
+
+/// A connector that streams from its slot into its brokers.
 pub(crate) struct Pipeline {
-    relay: Relay,
+    side: Side,
+    setup: Setup,
+    /// Unique, because pipelines share a Kafka, where pillion stores its progress.
+    slot: String,
+    /// `None` if it runs within the brokers.
+    connector: Option<Child>,
+    brokers: Rc<Cluster>,
     database: Database,
-    topics: u32,
+    proxy: Option<Proxy>,
+    sink: Option<Sink>,
+    folder: OwnFolder,
+}
+
+fn unique_name() -> String {
+    format!("load{:08x}", rand::random::<u32>())
+}
+
+fn start_pillions(ways: &Ways, setup: Setup, url: &str, slot: &str, directory: &Path) -> Result<Cluster> {
+    let command = match setup {
+        Setup::Replicated => {
+            Pillion::server(&format!("run --postgres {url} --cluster {url} --slot {slot} --auto-init"))
+                .set(["cluster.listener=127.0.0.1:0"])
+                .set(assignments(&ways.connector_settings))
+        }
+        // The number of its spans depends on the batches, so they go to a sink whose count is ignored.
+        Setup::Traced => {
+            Pillion::server("broker --set=telemetry.broker.spans=sampled").envs(Sink::start()?.variables())
+        }
+        _ => Pillion::server("broker"),
+    };
+    let command = command.binary(&ways.pillion).set(assignments(&ways.broker_settings));
+    Cluster::pillion(directory, setup.nodes(), |id| command.clone().set([format!("node.id={id}")]))
 }
 
 impl Pipeline {
-    /// Starts pillion's broker, and its connector with these further settings. Unless they say otherwise, the connector
-    /// commits without a pause, as in `pillion run`.
-    pub(crate) fn pillion(ways: &Ways, connector_settings: &[(String, String)]) -> Result<Self> {
-        let arguments = connector_settings.iter().map(|(name, value)| format!("--set={name}={value}"));
-        let has_interval = connector_settings.iter().any(|(name, _)| name == "commit.interval.ms");
-        let interval = (!has_interval).then(|| "--set=commit.interval.ms=0".to_owned());
-        Self::start(ways, Side::Pillion, Database::start()?, arguments.chain(interval).collect())
-    }
-
-    /// Starts Debezium and Apache Kafka, both of which may be paused.
-    pub(crate) fn debezium(directory: &Path, kafka: &Program, debezium: &Path, is_tuned: bool) -> Result<Self> {
-        let ways = Ways {
-            directory: directory.to_owned(),
-            kafka: Some(kafka.clone()),
-            debezium: Some(debezium.to_owned()),
-            debezium_settings: if is_tuned { &TUNED_DEBEZIUM } else { &[] },
-            broker_settings: vec![(KAFKA_PAUSE_SETTING.0.to_owned(), KAFKA_PAUSE_SETTING.1.to_owned())],
-            ..Ways::default()
+    /// Starts a database and a side's connector, which publishes to `kafka`, or else to new pillions.
+    pub(crate) fn start(ways: &Ways, side: Side, setup: Setup, kafka: Option<Rc<Cluster>>) -> Result<Self> {
+        let (database, slot) = (Database::start_with_spare_wal()?, unique_name());
+        let folder = OwnFolder::data(&ways.directory, &slot)?;
+        let brokers = match kafka {
+            Some(kafka) => kafka,
+            None => Rc::new(start_pillions(ways, setup, &database.url(), &slot, folder.path())?),
         };
-        let database = Database::start()?;
-        database.execute("ALTER SYSTEM SET wal_sender_timeout = 0")?;
-        database.execute("SELECT pg_reload_conf()")?;
-        Self::start(&ways, Side::Debezium, database, Vec::new())
+        brokers.ensure_topic(TOPIC, 1)?;
+        let sink = (setup == Setup::Traced).then(Sink::start).transpose()?;
+        let mut pipeline = Self { side, setup, slot, connector: None, brokers, database, proxy: None, sink, folder };
+        if (side, setup) != (Side::Pillion, Setup::Replicated) {
+            pipeline.start_connector(ways.clone())?;
+        }
+        pipeline.walsender()?;
+        Ok(pipeline)
     }
 
-    fn start(ways: &Ways, side: Side, database: Database, arguments: Vec<String>) -> Result<Self> {
-        database.make_slot(SLOT)?;
-        let mut relay = Relay::start(ways, side, &database, SLOT)?;
-        Connection::open(relay.address())?.create_topic(TOPIC, 1, &[])?;
-        relay.arguments = arguments;
-        relay.start_connector()?;
-        database.wait_streaming(SLOT, || relay.check_running())?;
-        Ok(Self { relay, database, topics: 0 })
+    fn start_connector(&mut self, mut ways: Ways) -> Result<()> {
+        if self.side == Side::Debezium {
+            // It will be paused.
+            self.database.execute("ALTER SYSTEM SET wal_sender_timeout = 0")?;
+            self.database.execute("SELECT pg_reload_conf()")?;
+        }
+        self.database.make_slot(&self.slot)?;
+        let (mut url, mut bootstrap) = (self.database.url(), self.address().to_owned());
+        if let Setup::RemotePostgres(_) = self.setup {
+            let proxy = self.proxy.insert(Proxy::start(self.database.address(), Protocol::Postgres)?);
+            url = url.replace(&self.database.address().to_string(), &proxy.address.to_string());
+        } else if let Setup::RemoteKafka(_) = self.setup {
+            let proxy = self.proxy.insert(self.brokers.proxy.clone().context("the broker has no proxy")?);
+            bootstrap = proxy.address.to_string();
+        }
+        // As in `pillion run`. A later setting takes precedence.
+        ways.connector_settings.insert(0, ("commit.interval.ms".to_owned(), "0".to_owned()));
+        let mut command = ways.connector(self.side, &url, &self.slot, &bootstrap, self.folder.path())?;
+        command.envs(self.sink.iter().flat_map(Sink::variables));
+        self.connector = Some(Child::start("the connector", command, &self.folder.path().join("connector.log"))?);
+        Ok(())
     }
 
-    /// Takes all CPU time from the connector and the broker until the result is dropped.
-    pub(crate) fn pause(&self) -> Result<[Paused; 2]> {
-        Ok([Paused::new(self.relay.broker())?, Paused::new(self.relay.connector()?)?])
+    /// Takes all CPU time from the connector until the result is dropped.
+    pub(crate) fn pause_connector(&self) -> Result<Option<Paused>> {
+        self.connector.as_ref().map(|connector| Paused::new(Process::new(connector.id()))).transpose()
+    }
+
+    /// Measures one load, whose size is proportional to `seconds`.
+    pub(crate) fn run(&mut self, work: Work, seconds: u64) -> Result<Figures> {
+        if let (Some(proxy), Setup::RemotePostgres(delay) | Setup::RemoteKafka(delay)) = (&self.proxy, self.setup) {
+            proxy.set_round_trip(delay);
+        }
+        let figures = match work {
+            Work::Steady { rate, partitions } => self.latency(rate, partitions, seconds),
+            Work::Backlog(shape) => self.drain(shape, backlog_rows(shape, seconds)),
+            Work::Application => self.end_offset().and_then(|offset| {
+                application::run(&self.database, seconds, |rows| {
+                    Kcat::counting(self.address(), TOPIC, offset, rows, &self.consumer_log())?
+                        .rate(rows, Instant::now())
+                        .map(drop)
+                })
+            }),
+        };
+        self.connector.as_mut().map_or(Ok(()), Child::check_running)?;
+        figures.with_context(|| format!("the broker's log ends with:\n{}\n", self.brokers.end_of_log()))
     }
 
     /// Measures the time from the acknowledgement of each commit until the consumer has printed the row. A row that
     /// arrives before the acknowledgement counts as 0.
-    pub(crate) fn latency(&mut self, load: Steady, seconds: u64) -> Result<Figures> {
-        self.topics += 1;
-        let aggregate = format!("steady{}", self.topics);
+    fn latency(&self, rate: u64, partitions: i32, seconds: u64) -> Result<Figures> {
+        let aggregate = unique_name();
         let topic = format!("outbox.event.{aggregate}");
-        Connection::open(self.relay.address())?.create_topic(&topic, load.partitions, &[])?;
-        let mut consumer = Kcat::timing(self.relay.address(), &topic, &self.relay.log("consumer"))?;
-        let (first, rows) = (load.rate * LEAD_IN_SECONDS, load.rate * (LEAD_IN_SECONDS + seconds));
-        self.measure(|database| {
-            settle(0);
-            let writers = Writers::start_with(database, 0..rows, load.rate, &aggregate, KEYS)?;
+        self.brokers.ensure_topic(&topic, partitions)?;
+        let mut consumer = Kcat::timing(self.address(), &topic, &self.consumer_log())?;
+        let (first, rows) = (rate * LEAD_IN_SECONDS, rate * (LEAD_IN_SECONDS + seconds));
+        self.measure(rows, |database| {
+            let writers = Writers::start_with(database, 0..rows, rate, &aggregate, KEYS, self.sink.is_some())?;
             let arrivals = consumer.arrivals(rows);
             let mut commits = writers.end(database)?;
             let arrivals = arrivals?;
@@ -117,16 +220,14 @@ impl Pipeline {
         })
     }
 
-    /// Measures how fast a backlog of one-row transactions reaches the consumer. The backlog is written while the
+    /// Measures how fast a backlog reaches the consumer. The backlog is written while the
     /// walsender is paused, so the connector stays warm and gets no head start.
-    pub(crate) fn drain(&mut self, rows: u64) -> Result<Figures> {
-        let offset = Connection::open(self.relay.address())?.end_offsets(TOPIC, 1)?[0];
+    fn drain(&mut self, shape: Shape, rows: u64) -> Result<Figures> {
+        let offset = self.end_offset()?;
         let walsender = self.pause_walsender()?;
-        let backlog = backlog::write(&self.database, Shape::Single, rows)?;
-        let mut consumer = Kcat::counting(self.relay.address(), TOPIC, offset, rows, &self.relay.log("consumer"))?;
-        settle(0);
-        thread::sleep(CONNECT_TIME);
-        let figures = self.measure(|_| {
+        let backlog = backlog::write_traced(&self.database, shape, rows, self.sink.is_some().then_some(1))?;
+        let mut consumer = Kcat::counting(self.address(), TOPIC, offset, rows, &self.consumer_log())?;
+        let figures = self.measure(rows, |_| {
             drop(walsender);
             Ok(Figures::of("rows_per_s", consumer.rate(rows, Instant::now())?))
         })?;
@@ -136,7 +237,7 @@ impl Pipeline {
 
     /// Pauses the walsender while it waits for WAL. At other times it may hold a lock that would block the database.
     fn pause_walsender(&mut self) -> Result<Paused> {
-        let walsender = self.database.wait_streaming(SLOT, || self.relay.check_running())?;
+        let walsender = self.walsender()?;
         let pid = walsender.id();
         let idle =
             format!("SELECT 1 FROM pg_stat_activity WHERE pid = {pid} AND wait_event ILIKE 'WalSenderWaitForWal'");
@@ -149,10 +250,49 @@ impl Pipeline {
         })
     }
 
-    /// Adds the peak memory to the figures of a load. If the connector or the broker has ended, that is the error.
-    fn measure(&mut self, load: impl FnOnce(&Database) -> Result<Figures>) -> Result<Figures> {
-        let figures = with_peaks(&self.relay.processes()?, || load(&self.database));
-        self.relay.check_running()?;
-        figures
+    /// Runs a load of `rows` rows, and adds the peak memory, the Kafka requests and the spans to its figures.
+    fn measure(&self, rows: u64, load: impl FnOnce(&Database) -> Result<Figures>) -> Result<Figures> {
+        let mut processes = vec![("broker", self.brokers.leader().process())];
+        processes.extend(self.connector.iter().map(|connector| ("connector", Process::new(connector.id()))));
+        let take_requests = || self.proxy.as_ref().map(Proxy::take_requests).unwrap_or_default();
+        settle(0);
+        thread::sleep(CONNECT_TIME);
+        take_requests();
+        let mut figures = with_peaks(&processes, || load(&self.database))?;
+        let requests = take_requests();
+        for (key, count) in &requests {
+            figures.add(format!("api_key_{key}_requests"), *count as f64);
+        }
+        if let Some(commits) = requests.get(&END_TXN_API_KEY) {
+            figures.add("requests_per_commit", requests.values().sum::<u64>() as f64 / *commits as f64);
+        }
+        if let Some(sink) = &self.sink {
+            let expected = rows * if self.side == Side::Debezium { 2 } else { 1 };
+            let (begun, mut spans) = (Instant::now(), 0);
+            while spans < expected && begun.elapsed() < EXPORT_TIME {
+                thread::sleep(Duration::from_millis(10));
+                spans += sink.take();
+            }
+            ensure!(spans > 0, "the connector exported no spans");
+            figures.add("spans_percent", 100.0 * spans as f64 / expected as f64);
+            figures.add("spans_lost", expected.saturating_sub(spans) as f64);
+        }
+        Ok(figures)
+    }
+
+    fn walsender(&mut self) -> Result<Process> {
+        self.database.wait_streaming(&self.slot, || self.connector.as_mut().map_or(Ok(()), Child::check_running))
+    }
+
+    fn address(&self) -> &str {
+        self.brokers.leader().address()
+    }
+
+    fn end_offset(&self) -> Result<i64> {
+        Ok(Connection::open(self.address())?.end_offsets(TOPIC, 1)?[0])
+    }
+
+    fn consumer_log(&self) -> PathBuf {
+        self.folder.path().join("consumer.log")
     }
 }

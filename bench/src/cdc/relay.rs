@@ -1,6 +1,6 @@
 //! A broker and a connector in front of it, as each side has them.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -29,6 +29,8 @@ pub(crate) struct Ways {
     pub(crate) debezium_settings: &'static [&'static str],
     /// Settings of the broker that differ from its defaults.
     pub(crate) broker_settings: Vec<(String, String)>,
+    /// The same for pillion's connector.
+    pub(crate) connector_settings: Vec<(String, String)>,
     pub(crate) delivery: Delivery,
     pub(crate) telemetry: Telemetry,
 }
@@ -41,12 +43,43 @@ impl Ways {
         sides.into_iter().filter_map(|(side, there)| there.then_some(side)).collect()
     }
 
+    /// The command of a side's connector, which keeps its files in `folder`.
+    pub(super) fn connector(
+        &self,
+        side: Side,
+        url: &str,
+        slot: &str,
+        bootstrap: &str,
+        folder: &Path,
+    ) -> Result<Command> {
+        let mut command = if let (Side::Debezium, Some(program)) = (side, &self.debezium) {
+            let mut command = tool(program).into_std();
+            command.args(["run", "--pg", url, "--bootstrap", bootstrap, "--slot", slot]);
+            command.args(["--publication", PUBLICATION, "--offsets"]).arg(folder.join("offsets.dat"));
+            command.args(self.debezium_settings.iter().flat_map(|setting| ["--set", setting]));
+            command
+        } else {
+            let settings = [format!("slot.name={slot}"), format!("delivery={}", self.delivery.name())];
+            // The slots are copies, or created without `outbox init`.
+            let adopt = (self.delivery == Delivery::ExactlyOnce).then_some("adopt.slot=true");
+            let pillion = Pillion::connector(url, bootstrap).binary(&self.pillion);
+            pillion.set(settings).set(adopt).set(assignments(&self.connector_settings)).command()?.into_std()
+        };
+        command.current_dir(folder);
+        Ok(command)
+    }
+
     fn broker(&self, side: Side) -> Result<Program> {
         match side {
             Side::Pillion => Ok(Program::Pillion(self.pillion.clone())),
             _ => self.kafka.clone().context("Apache Kafka is not configured"),
         }
     }
+}
+
+/// Settings as `KEY=VALUE`.
+pub(super) fn assignments(settings: &[(String, String)]) -> impl Iterator<Item = String> {
+    settings.iter().map(|(name, value)| format!("{name}={value}"))
 }
 
 /// A running broker with an empty topic and, once it is started, a connector.
@@ -123,20 +156,8 @@ impl Relay {
 
     fn command(&self) -> Result<Command> {
         let (folder, bootstrap) = (self.folder.path(), self.broker.address());
-        let mut command = if let (Side::Debezium, Some(program)) = (self.side, &self.ways.debezium) {
-            let mut command = tool(program).into_std();
-            command.args(["run", "--pg", &self.url, "--bootstrap", bootstrap, "--slot", &self.slot]);
-            command.args(["--publication", PUBLICATION, "--offsets"]).arg(folder.join("offsets.dat"));
-            command.args(self.ways.debezium_settings.iter().flat_map(|setting| ["--set", setting]));
-            command
-        } else {
-            let settings = [format!("slot.name={}", self.slot), format!("delivery={}", self.ways.delivery.name())];
-            // The slots are copies, or created without `outbox init`.
-            let adopt = (self.ways.delivery == Delivery::ExactlyOnce).then_some("adopt.slot=true");
-            let pillion = Pillion::connector(&self.url, bootstrap).binary(&self.ways.pillion);
-            pillion.set(settings).set(adopt).command()?.into_std()
-        };
-        command.args(&self.arguments).current_dir(folder);
+        let mut command = self.ways.connector(self.side, &self.url, &self.slot, bootstrap, folder)?;
+        command.args(&self.arguments);
         Ok(self.ways.telemetry.told_to(command))
     }
 

@@ -13,8 +13,8 @@ use super::database::Database;
 /// Connections among which rows are dealt out.
 const WRITERS: u64 = 8;
 
-const INSERT: &str = "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload) VALUES
-    (gen_random_uuid(), $4, $1, 'OrderPlaced', jsonb_build_object('n', $2::bigint, 'pad', $3::text))";
+const INSERT: &str = "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload, tracingspancontext) VALUES
+    (gen_random_uuid(), $4, $1, 'OrderPlaced', jsonb_build_object('n', $2::bigint, 'pad', $3::text), $5)";
 
 /// A row's number and when its commit was answered.
 pub(super) type Committed = (u64, Instant);
@@ -31,10 +31,11 @@ impl Writers {
     /// # Errors
     /// When Postgres takes no connection.
     pub(super) fn start(database: &Database, numbers: std::ops::Range<u64>, rate: u64) -> Result<Self> {
-        Self::start_with(database, numbers, rate, AGGREGATE, WRITERS)
+        Self::start_with(database, numbers, rate, AGGREGATE, WRITERS, false)
     }
 
-    /// As [`Writers::start`], with rows of this aggregate type that are spread over so many keys.
+    /// As [`Writers::start`], with rows of this aggregate type that are spread over so many keys. A traced
+    /// row has a sampled trace context of its own.
     ///
     /// # Errors
     /// When Postgres takes no connection.
@@ -44,6 +45,7 @@ impl Writers {
         rate: u64,
         aggregate: &str,
         keys: u64,
+        is_traced: bool,
     ) -> Result<Self> {
         let clients = (0..WRITERS).map(|_| database.connect()).collect::<Result<Vec<_>>>()?;
         let begun = Instant::now() + Duration::from_millis(50);
@@ -53,7 +55,15 @@ impl Writers {
             let first = numbers.start;
             let own: Vec<u64> = numbers.clone().skip(writer).step_by(WRITERS as usize).collect();
             let due = move |number: u64| begun + Duration::from_secs_f64((number - first) as f64 / rate as f64);
-            tasks.push(database.runtime().spawn(write(client, aggregate.to_owned(), keys, own, due, Arc::clone(&pad))));
+            tasks.push(database.runtime().spawn(write(
+                client,
+                aggregate.to_owned(),
+                keys,
+                is_traced,
+                own,
+                due,
+                Arc::clone(&pad),
+            )));
         }
         Ok(Self { tasks })
     }
@@ -80,6 +90,7 @@ async fn write(
     client: Client,
     aggregate: String,
     keys: u64,
+    is_traced: bool,
     numbers: Vec<u64>,
     due: impl Fn(u64) -> Instant,
     pad: Arc<str>,
@@ -89,7 +100,9 @@ async fn write(
     for number in numbers {
         tokio::time::sleep_until(due(number).into()).await;
         let key = format!("key-{}", number % keys);
-        client.execute(&insert, &[&key, &number.cast_signed(), &&*pad, &aggregate]).await?;
+        let context =
+            is_traced.then(|| format!("traceparent=00-{:032x}-{:016x}-01", rand::random::<u128>(), number + 1));
+        client.execute(&insert, &[&key, &number.cast_signed(), &&*pad, &aggregate, &context]).await?;
         committed.push((number, Instant::now()));
     }
     Ok(committed)

@@ -68,6 +68,9 @@ impl Results {
             let mut line = Map::new();
             line.insert("round".to_owned(), json!(round));
             line.insert("side".to_owned(), json!(side.name()));
+            if let Side::Build(index) = side {
+                line.insert("binary".to_owned(), json!(index + 1));
+            }
             line.insert("load".to_owned(), json!(load));
             line.extend(figures.to_json());
             writeln!(file, "{}", Value::Object(line))?;

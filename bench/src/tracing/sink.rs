@@ -21,14 +21,14 @@ const LENGTH_DELIMITED: u64 = 2;
 
 /// A running sink; it ends with the process.
 #[derive(Debug)]
-pub(super) struct Sink {
+pub(crate) struct Sink {
     address: SocketAddr,
     spans: Arc<AtomicU64>,
 }
 
 impl Sink {
     /// Listens on a port of its own choice.
-    pub(super) fn start() -> Result<Self> {
+    pub(crate) fn start() -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").context("no port is free")?;
         let sink = Self { address: listener.local_addr()?, spans: Arc::default() };
         let spans = Arc::clone(&sink.spans);
@@ -45,13 +45,24 @@ impl Sink {
         Ok(sink)
     }
 
+    /// The environment variables that send a program's spans here, and nothing else.
+    pub(crate) fn variables(&self) -> [(&'static str, String); 5] {
+        [
+            ("OTEL_EXPORTER_OTLP_ENDPOINT", self.endpoint()),
+            ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf".to_owned()),
+            ("OTEL_TRACES_EXPORTER", "otlp".to_owned()),
+            ("OTEL_METRICS_EXPORTER", "none".to_owned()),
+            ("OTEL_LOGS_EXPORTER", "none".to_owned()),
+        ]
+    }
+
     /// What OTEL_EXPORTER_OTLP_ENDPOINT is to be.
     pub(super) fn endpoint(&self) -> String {
         format!("http://{}", self.address)
     }
 
     /// Spans since it was last asked.
-    pub(super) fn take(&self) -> u64 {
+    pub(crate) fn take(&self) -> u64 {
         self.spans.swap(0, Ordering::Relaxed)
     }
 }

@@ -16,13 +16,15 @@ fn lines(results: &Results, binaries: usize) -> Vec<String> {
 }
 
 #[test]
-fn the_ratio_is_that_of_the_medians_and_every_round_is_shown() {
+fn the_ratio_is_that_of_the_medians_and_figures_have_two_digits_and_a_spread() {
     let mut table = Results::default();
-    add_rounds(&mut table, Side::Build(0), DRAIN.name, "rows_per_s", &[900.0, 400.0, 600.0]);
+    add_rounds(&mut table, Side::Build(0), DRAIN.name, "rows_per_s", &[900.0, 400.0, 603.0]);
     add_rounds(&mut table, Side::TunedDebezium, DRAIN.name, "rows_per_s", &[100.0, 150.0, 800.0]);
     assert_eq!(
         lines(&table, 1),
-        ["backlog of one-row transactions|600 rows/s (900; 400; 600)|tuned Debezium|150 rows/s (100; 150; 800)|4×"]
+        [
+            "backlog of one-row transactions|600 rows/s (400 to 900, 83 %)|tuned Debezium|150 rows/s (100 to 800, 467 %)|4×"
+        ]
     );
 }
 
