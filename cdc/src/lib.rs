@@ -61,17 +61,31 @@ pub use status::{
 #[doc(hidden)]
 pub mod internal {
     pub use crate::admin::audit::tables::{Keys, TableAudit, audit_tables, until_resynchronized};
+    pub use crate::admin::doctor::activity::{blocking_row, is_running};
+    pub use crate::admin::prune::retention::{outbox_retention, prune_unneeded};
+    pub use crate::admin::republish::republish_row;
     pub use crate::admin::snapshot::request_resync;
     pub use crate::capture::{TransformOptions, capture_settings, check_transform, is_envelope_field, is_mask};
     pub use crate::config::{DEFAULT_BOOTSTRAP, connector_settings};
     pub use crate::schedule::inspect_schedule;
     pub use crate::setup::scheduled::{ScheduleError, apply_schedule, schedule_statements};
     pub use crate::setup::split_at_slot;
-    pub use crate::status::{ScheduleStatus, schedule_status};
+    pub use crate::status::{ScheduleStatus, clear_pause, prune_error, schedule_status, set_prune_error};
 
     /// Copies of a connector's slot, for backups of the broker.
     pub mod backup {
         pub use crate::backup::*;
+    }
+
+    /// Dead letters of connectors and share groups, and their states.
+    pub mod letters {
+        pub use crate::admin::letters::*;
+    }
+
+    /// The rows and schemas that a timeline or a search needs.
+    pub mod lookup {
+        pub use crate::admin::lookup::{Row, Term, outbox_rows, scheduled_rows};
+        pub use crate::registry::{fetch_schema, writes_avro_to};
     }
 
     /// Delivery of topics into a PostgreSQL table.

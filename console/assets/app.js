@@ -4,7 +4,7 @@ import { access } from "./access.js";
 import { broker } from "./broker.js";
 import { connector, connectors } from "./connectors.js";
 import { topicLetters } from "./deadletters.js";
-import { h, heading, leaderLink, setText } from "./dom.js";
+import { h, heading, href, leaderLink, setText } from "./dom.js";
 import { group, groups } from "./groups.js";
 import { login, showUser } from "./login.js";
 import { message, messages } from "./messages.js";
@@ -13,13 +13,14 @@ import { replicas } from "./replicas.js";
 import { saga, sagas } from "./sagas.js";
 import { Refusal, fetchJson } from "./server.js";
 import { subscription, subscriptions } from "./subscriptions.js";
+import { timeline } from "./timeline.js";
 import { topicConfiguration, topicConsumers, topicPartitions } from "./topic.js";
 import { topics } from "./topics.js";
 import { traces } from "./traces.js";
 import { trace } from "./waterfall.js";
 
 const main = document.getElementById("view");
-const [ready, lost, keys] = ["ready", "lost", "keys"].map((id) => document.getElementById(id));
+const [ready, lost, keys, lookup] = ["ready", "lost", "keys", "lookup"].map((id) => document.getElementById(id));
 
 // What the first answer says of what may be done here.
 export const settings = { allowWrites: false, traceUrl: null, hasTraces: false, user: null };
@@ -35,6 +36,7 @@ function find([name = "", ...rest], query) {
   if (name === "topic" && rest[1] === "configuration") return ["topics", topicConfiguration(one, settings)];
   if (name === "topic" && one != null && rest[1] === "message") return ["topics", message(one, rest[2], rest[3], settings)];
   if (name === "topic" && one != null) return ["topics", messages(one, query, settings)];
+  if (name === "timeline" && one) return ["", timeline(one, settings)];
   if (name === "groups") return ["groups", groups(query)];
   if (name === "group" && one != null) return ["groups", group(one, settings)];
   if (name === "connectors") return ["connectors", connectors()];
@@ -158,6 +160,10 @@ function press(event) {
     event.preventDefault();
     if (search) search.focus();
     else location.hash = "#/topics?focus=1";
+  } else if (event.key === "k") {
+    event.preventDefault();
+    lookup.term.focus();
+    lookup.term.select();
   } else if (event.key === "?") {
     keys.showModal();
   } else if (places[event.key]) {
@@ -165,6 +171,12 @@ function press(event) {
   }
 }
 
+lookup.addEventListener("submit", (event) => {
+  event.preventDefault();
+  const target = href("timeline", lookup.term.value.trim() || lookup.term.value);
+  if (location.hash === target) tick();
+  else location.hash = target;
+});
 addEventListener("hashchange", route);
 addEventListener("pillion:refresh", tick);
 addEventListener("pillion:unauthorized", requireLogin);

@@ -1,48 +1,67 @@
-// Rows that could not be published: why, and, where it is allowed, once more.
+// The dead letters of a connector or a share group, with forms to replay and dismiss them.
 
-import { readOnly } from "./dialog.js";
-import { Table, h, link, setText } from "./dom.js";
+import { button, field, openForm, readOnly } from "./dialog.js";
+import { Table, h, heading, link, setText, tag } from "./dom.js";
 import { count, time } from "./format.js";
 import { fetchJson, post } from "./server.js";
 
-const SHOWN = 20;
+const TONES = { open: "warn", replayed: "good" };
 
-export function deadLetters(connector, settings) {
-  const status = h("span", { role: "status" });
-  const total = h("span");
-  const letter = (record) => { try { return JSON.parse(record.value.text); } catch { return {}; } };
-  const header = (record, name) => record.headers.find((one) => one.name === name)?.value?.text;
-  const again = (record) => h("button", { type: "button", onclick: (event) => replay(event.target, record) }, "Replay");
+// `scope` is { connector } or { topic }.
+export function deadLetters(scope, settings) {
+  const [status, total] = [h("span", { role: "status" }), h("span")];
+  let topic;
+  const actions = (one) => h("div", { class: "actions" },
+    one.fields && button("Replay", () => replay(one)), one.state === "dismissed" ? null : button("Dismiss", () => dismiss(one)));
   const table = new Table([
-    { title: "Committed", class: "nowrap optional", text: (record) => time(record.timestampMs) },
-    { title: "Reason", text: (record) => header(record, "pillion.dead-letter.reason") ?? letter(record).reason },
-    { title: "Source", class: "optional", text: (record) => header(record, "pillion.dead-letter.source") },
-    { title: "Table", class: "nowrap optional", text: (record) => header(record, "pillion.dead-letter.table") },
-    { title: "Row", class: "mono", node: (record) => link(header(record, "id") ?? "View message", "topic", record.topic, "message", String(record.partition), String(record.offset)) },
-    { title: "", class: "number", node: (record) => (!record.isReplayable ? null : settings.allowWrites ? again(record) : readOnly()) },
-  ], { key: (record) => `${record.partition}-${record.offset}`, label: "Dead letters", empty: "" });
-  const element = h("div", {}, table.element, h("div", { class: "more" }, total, status));
+    { title: "State", class: "nowrap", node: (one) => tag(one.state ?? "unknown", TONES[one.state]) },
+    { title: "Time", class: "nowrap optional", text: (one) => time(one.timestampMs) },
+    { title: "Key", class: "mono", node: (one) => link(one.key || "(none)", "topic", topic, "message", String(one.partition), String(one.offset)) },
+    { title: "From", class: "nowrap optional", text: (one) => (one.group ? `${one.origin} (${one.group})` : one.origin) },
+    { title: "Reason", text: (one) => one.reason },
+    { title: "", class: "nowrap", node: (one) => (one.state === "replayed" ? null : settings.allowWrites ? actions(one) : readOnly()) },
+  ], { key: (one) => `${one.partition}:${one.offset} ${one.letter} ${one.state}`, label: "Dead letters", empty: "" });
+  const element = h("div", { class: "letters" }, table.element, h("div", { class: "more" }, total, status));
+  const send = (action, { partition, offset, letter }, correction) => post(`api/dead-letters/${action}`, { ...scope, partition, offset, letter, correction });
 
-  async function replay(button, record) {
-    button.disabled = true;
-    try {
-      const { table } = await post("api/dead-letters/replay", { connector, partition: record.partition, offset: record.offset });
-      setText(status, `${header(record, "id") ?? "The row"} was written to ${table} again. If it is still invalid, it becomes a dead letter again.`);
-    } catch (error) {
-      setText(status, error.message);
-    }
-    button.disabled = false;
+  function replay(one) {
+    const inputs = one.fields.map(([name, value], index) => {
+      const input = h(index === one.fields.length - 1 ? "textarea" : "input", { name, placeholder: value == null && "Unchanged" });
+      input.value = value ?? "";
+      // The browser normalizes line ends, which must not count as an edit.
+      return { name, input, initial: input.value };
+    });
+    const effect = `It is written to ${one.origin} again, and arrives after newer events with its key. You can correct it first.`;
+    const content = [h("p", { class: "notice" }, one.reason), h("p", {}, effect), ...inputs.map(({ name, input }) => field(name, input))];
+    openForm({ title: "Replay dead letter", content, action: "Replay now", submit: async () => {
+      const edits = inputs.filter(({ input, initial }) => input.value !== initial).map(({ name, input }) => [name, input.value]);
+      const correction = scope.connector ? { columns: edits } : Object.fromEntries(edits);
+      const { alreadyReplayed } = await send("replay", one, correction);
+      setText(status, alreadyReplayed ? "That letter was already replayed." : `The event was written to ${correction.topic ?? one.origin} again.`);
+      await update();
+    } });
   }
 
-  async function update({ deadLetterTopic: topic, capture, health }) {
-    setText(total, health.deadLetters > SHOWN ? `Showing the latest ${SHOWN} of ${count(health.deadLetters)}.` : "");
-    if (!health.deadLetters) {
-      const unknown = health.clusterError ?? health.error;
-      return table.update([], unknown ? `The dead-letter topic cannot be read: ${unknown}` : [`There are no dead letters in ${topic}. With `, h("code", {}, "on.error=dead-letter"), ", rows that cannot be published are sent there."]);
-    }
-    const { records, tooLarge } = await fetchJson("api/messages", { topic, limit: SHOWN });
-    for (const record of records) Object.assign(record, { topic, isReplayable: capture !== "tables" });
-    table.update(records.reverse(), tooLarge.length ? `The records of ${topic} are too large to show.` : `${topic} has no committed records.`);
+  function dismiss(one) {
+    const content = h("p", {}, `The letter with key ${one.key ?? "(none)"} will no longer count as open. You can still replay it.`);
+    openForm({ title: "Dismiss dead letter", content, action: "Dismiss letter", submit: async () => {
+      await send("dismiss", one);
+      setText(status, "");
+      await update();
+    } });
   }
-  return { element, update };
+
+  async function update() {
+    const seen = await fetchJson("api/dead-letters", scope);
+    topic = seen.topic;
+    const more = seen.total > seen.letters.length ? ` Showing ${seen.letters.length}; pillion dead-letter list shows all.` : "";
+    setText(total, seen.total ? seen.warning ?? `${count(seen.open)} of ${count(seen.total)} open.${more}` : "");
+    table.update(seen.letters, `There are no dead letters in ${topic}.`);
+  }
+  return { element, update: () => update().catch((error) => table.update([], `The dead letters cannot be read: ${error.message}`)) };
+}
+
+export function topicLetters(topic, settings) {
+  const { element, update } = deadLetters({ topic }, settings);
+  return { title: "Dead letters", element: h("div", {}, heading("Dead letters", { parent: link(topic, "topic", topic) }), element), update, every: 10_000 };
 }

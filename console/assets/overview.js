@@ -88,11 +88,11 @@ function following({ isFollower, leaderHost }) {
 export function connectorTable() {
   return new Table([
     { title: "Connector", node: (one) => nameLink("connector", one.name) },
-    { title: "State", update: (cell, one) => {
+    { title: "State", class: "words", update: (cell, one) => {
       const [text, kind] = stateOf(one);
       if (cell.textContent !== text) cell.replaceChildren(tag(text, kind));
     } },
-    { title: "Published", class: "number", text: (one) => count(one.published) },
+    { title: "Published", class: "number optional", text: (one) => count(one.published) },
     { title: "Lag", class: "number nowrap", text: (one) => (one.lagMs > 0 || one.isPolling ? duration(one.lagMs / 1000) : bytes(one.lagBytes)) },
     { title: "Retained WAL", class: "number nowrap optional", text: (one) => (one.isPolling ? "none" : bytes(one.retainedBytes)) },
     { title: "Dead letters", class: "number optional", text: (one) => count(one.openDeadLetters) },

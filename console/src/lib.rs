@@ -28,6 +28,7 @@ pub mod internal;
 mod login;
 mod memory;
 mod metrics;
+mod open_letters;
 mod options;
 mod process;
 mod saga_service;

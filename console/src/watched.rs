@@ -3,6 +3,7 @@
 //! Parts come one after another while pillion starts, and the console answers all the while: what is to come and is not
 //! there yet is a reason not to be ready.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -54,6 +55,7 @@ pub struct Watched {
 struct Parts {
     is_starting: bool,
     is_broker_coming: bool,
+    open_letters: BTreeMap<String, u64>,
     is_stopping: bool,
     broker: Option<BrokerObserver>,
     internal_access: Option<InternalAccess>,
@@ -237,6 +239,17 @@ impl Watched {
             Viewer::Anonymous => None,
             Viewer::User(user) => Some(Cluster { security: user.security.clone(), ..cluster }),
         }
+    }
+
+    /// The number of open dead letters by topic, where it is known.
+    pub(crate) fn open_letters(&self) -> BTreeMap<String, u64> {
+        self.parts.read().open_letters.clone()
+    }
+
+    pub(crate) fn set_open_letters(&self, topic: &str, count: Option<u64>) {
+        let counts = &mut self.parts.write().open_letters;
+        counts.remove(topic);
+        counts.extend(count.map(|count| (topic.to_owned(), count)));
     }
 
     pub(crate) fn sagas_url(&self) -> Option<String> {

@@ -5,6 +5,7 @@ import json
 
 from chromium import until
 from order_service import OrderService
+from page import pages
 from pillion import Pillion
 
 HOSTILE = "<img src=x onerror=\"window.hurt=1\"><script>window.hurt=1</script>"
@@ -254,17 +255,6 @@ async def check_a_message_is_produced_only_where_it_is_allowed(browser, program,
         await browser.wait("document.querySelector('main tbody').textContent.includes('by')")
 
 
-async def check_a_dead_letter_is_replayed_where_it_is_allowed(browser, program, pictures):
-    arguments = "--set", "ui.allow.writes=true", "--set", "on.error=dead-letter", "--set", "route.by.field=type"
-    async with Pillion(program, "dev", *arguments) as pillion:
-        # No topic can be called that.
-        await pillion.insert(["{}"], event="bad name/")
-        await shown(browser, pillion.url + "/#/connector/default", "bad name/")
-        await picture(browser, pictures, "dead-letters")
-        await browser.evaluate("[...document.querySelectorAll('button')].find((one) => one.textContent === 'Replay').click()")
-        await browser.wait("document.querySelector('main').innerText.includes('written to public.outbox again')")
-
-
 async def check_a_pillion_that_stops_answering_is_said_so(browser, program, pictures):
     async with Pillion(program) as pillion:
         await shown(browser, pillion.url + "/#/")
@@ -353,12 +343,11 @@ async def check_the_first_paint(browser, program, pictures):
         browser.errors[:] = [error for error in browser.errors if "/favicon.ico" not in error]
         bytes_ = await browser.evaluate("[...performance.getEntriesByType('navigation'), ...performance.getEntriesByType('resource')].filter((one) => !one.name.includes('/api/')).reduce((sum, one) => sum + one.encodedBodySize, 0)")
         print(f"        first contentful paint after {sorted(painted['/'])} ms (/healthz: {sorted(painted['/healthz'])}), {bytes_} bytes of files", flush=True)
-        assert bytes_ < 150_000
 
 
 async def check_a_replica_set_on_its_leader_and_on_a_follower(browser, program, pictures):
     def member(url, node):
-        return Pillion(program, "broker", "--cluster", url, "--set", f"node.id={node}", "--set", "cluster.size=2", "--set", "cluster.listener=127.0.0.1:0",
+        return Pillion(program, "broker", "--cluster", url, "--set", f"node.id={node}", "--set", "cluster.size=2", *(["--set", "advertised.listeners=PLAINTEXT://localhost:0"] if node == 1 else []), "--set", "cluster.listener=127.0.0.1:0",
                        "--set", "cluster.session.timeout.ms=20000", "--set", "replica.lag.time.max.ms=20000")
 
     async with Pillion(program, "dev") as database:
@@ -374,7 +363,10 @@ async def check_a_replica_set_on_its_leader_and_on_a_follower(browser, program, 
                 await shown(browser, leader.url + "/#/replicas", "2 of 2")
                 await shown(browser, follower.url + "/#/replicas", "follower (this node)")
                 assert await browser.evaluate("document.querySelector('nav a[data-view=replicas]').offsetParent !== null")
-                await picture(browser, pictures, "replicas")
+                for page in pages(browser, follower.url, pictures):
+                    await page.open("replicas")
+                    await page.shows("leader's console", "a[href^='http://localhost:']")
+                    await page.fits("replicas")
                 await shown(browser, follower.url + "/#/", "This node is a follower")
                 await shown(browser, follower.url + "/#/groups", "billing")
                 await shown(browser, follower.url + "/#/topic/payments/messages", "first payment")

@@ -9,12 +9,14 @@
 //! outbox tables only, and only where they came from.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use thiserror::Error;
+use tokio_postgres::error::SqlState;
 
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, OutboxTable};
 use crate::config::ConnectorConfig;
 use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Client, Control, ControlError};
@@ -26,6 +28,9 @@ mod tests;
 
 /// What `pg_logical_emit_message` is called in place of a table.
 const EMITTED: &str = "pg_logical_emit_message";
+/// The commit must be durable before the letter counts as replayed, and a lost client must not keep the row locked.
+const BEGIN: &str = "begin; set local idle_in_transaction_session_timeout = '60s';
+    select set_config('synchronous_commit', 'on', true) where current_setting('synchronous_commit') = 'off'";
 
 /// A dead letter's value: see [`crate::router`] for how it is written.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -80,7 +85,7 @@ pub enum WriteBackError {
         own: String,
     },
     /// Parts of it were cut when it was written.
-    #[error("the row's {} {} in the dead letter. Pass the complete value with --column NAME=VALUE", .0.join(", "), if .0.len() == 1 { "was truncated" } else { "were truncated" })]
+    #[error("the row's {} {} in the dead letter, and the table does not have the row. Pass the complete value with --column NAME=VALUE", .0.join(", "), if .0.len() == 1 { "was truncated" } else { "were truncated" })]
     Truncated(Vec<String>),
     /// A column that the row does not have.
     #[error("the row has no column {0}")]
@@ -123,45 +128,136 @@ impl DeadLetter {
 
 /// Writes a dead letter's row to its table again, in place of what stands there under its id; a message is emitted
 /// again. Says whether something was replaced. Needs INSERT and DELETE on the table.
+/// Truncated columns are taken from the row in the table, which needs SELECT. The letter's state is not read or changed.
 ///
 /// # Errors
 /// [`WriteBackError`]; nothing is written then.
 pub async fn write_back(config: &ConnectorConfig, letter: &DeadLetter) -> Result<bool, WriteBackError> {
-    if config.capture.is_enabled() {
-        let (is, own) = ("an outbox".to_owned(), "one with capture=tables".to_owned());
-        return Err(WriteBackError::ForeignSource { is, own });
+    let writer = RowWriter::connect(config, letter).await?;
+    let (is_replaced, _) = writer.write().await?;
+    writer.commit().await?;
+    Ok(is_replaced)
+}
+
+/// A transaction that has written a letter's row, and may or may not have committed.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct Attempt {
+    transaction: i64,
+    /// The id of the row that it replaced.
+    replaced: Option<String>,
+}
+
+/// Writes one letter's row. Dropping it before the commit rolls back.
+pub(super) struct RowWriter<'a> {
+    config: &'a ConnectorConfig,
+    letter: &'a DeadLetter,
+    control: Control,
+}
+
+impl<'a> RowWriter<'a> {
+    pub(super) async fn connect(config: &'a ConnectorConfig, letter: &'a DeadLetter) -> Result<Self, WriteBackError> {
+        if config.capture.is_enabled() {
+            let (is, own) = ("an outbox".to_owned(), "one with capture=tables".to_owned());
+            return Err(WriteBackError::ForeignSource { is, own });
+        }
+        let is_in_table = |column: &String| {
+            *column != config.router.event_id && letter.row.as_ref().is_some_and(|row| row.contains_key(column))
+        };
+        if !letter.truncated.iter().all(is_in_table) {
+            return Err(WriteBackError::Truncated(letter.truncated.clone()));
+        }
+        let control = Control::connect(&config.postgres).await?;
+        let own = source_of(&control, config).await?;
+        if letter.source != own {
+            return Err(WriteBackError::ForeignSource { is: letter.source.clone(), own });
+        }
+        Ok(Self { config, letter, control })
     }
-    if !letter.truncated.is_empty() {
-        return Err(WriteBackError::Truncated(letter.truncated.clone()));
+
+    /// Begins a transaction and writes. Returns whether a row was replaced.
+    pub(super) async fn write(&self) -> Result<(bool, Attempt), WriteBackError> {
+        let (Self { config, letter, .. }, client) = (self, self.control.client());
+        let is_replaced = match letter.message.as_ref().filter(|_| letter.table == EMITTED) {
+            Some(emitted) => {
+                client.batch_execute(BEGIN).await?;
+                let emit = "select pg_logical_emit_message(true, $1, $2)::text";
+                client.query_one(emit, &[&config.message_prefix, &emitted.content]).await?;
+                false
+            }
+            None => self.write_row().await?,
+        };
+        let transaction = client.query_one("select txid_current()", &[]).await?.try_get(0)?;
+        let id = letter.row.as_ref().and_then(|row| row.get(&config.router.event_id)?.as_str());
+        let replaced = id.filter(|id| is_replaced && id.len() <= 1024).map(str::to_owned);
+        Ok((is_replaced, Attempt { transaction, replaced }))
     }
-    let control = Control::connect(&config.postgres).await?;
-    let own = source_of(&control, config).await?;
-    if letter.source != own {
-        return Err(WriteBackError::ForeignSource { is: letter.source.clone(), own });
+
+    pub(super) async fn commit(self) -> Result<(), WriteBackError> {
+        Ok(self.control.client().batch_execute("commit").await?)
     }
-    if let Some(emitted) = letter.message.as_ref().filter(|_| letter.table == EMITTED) {
-        let parameters: [&(dyn tokio_postgres::types::ToSql + Sync); 2] = [&config.message_prefix, &emitted.content];
-        control.client().query_one("select pg_logical_emit_message(true, $1, $2)::text", &parameters).await?;
-        return Ok(false);
+
+    async fn write_row(&self) -> Result<bool, WriteBackError> {
+        let (client, truncated) = (self.control.client(), &self.letter.truncated);
+        let mut row = self.letter.row.clone().filter(|row| !row.is_empty()).ok_or(WriteBackError::NoRow)?;
+        let table = self.table().await?;
+        row.retain(|column, _| table.attribute(column).is_none_or(|attribute| !attribute.is_generated));
+        let table = table.name().quoted();
+        let types = column_types(client, &table).await?;
+        let (delete, insert) = statements(&table, &self.config.router.event_id, &row, &types, truncated)?;
+        let document = Value::Object(row).to_string();
+        client.batch_execute(BEGIN).await?;
+        if truncated.is_empty() {
+            let replaced = client.execute(&delete, &[&document]).await?;
+            client.execute(&insert, &[&document]).await?;
+            return Ok(replaced > 0);
+        }
+        // The large values never leave the server.
+        let both = format!("with stored as ({delete} returning *), written as ({insert}) select count(*) from stored");
+        let exists = format!("select exists ({})", delete.replacen("delete", "select", 1));
+        let is_replaced = client.query_one(&exists, &[&document]).await?.try_get(0)?
+            && client.query_one(&both, &[&document]).await?.try_get::<_, i64>(0)? == 1;
+        if is_replaced { Ok(true) } else { Err(WriteBackError::Truncated(truncated.clone())) }
     }
-    let row = letter.row.as_ref().filter(|row| !row.is_empty()).ok_or(WriteBackError::NoRow)?;
-    let client = control.client();
-    // The row may have come from a partition or child; it goes back through the outbox table.
-    let catalog = Catalog::of(client, &config.tables, &config.publication).await?;
-    let table =
-        catalog.tables.iter().find(|table| table.members.iter().any(|member| member.name.to_string() == letter.table));
-    let table = table.ok_or_else(|| WriteBackError::ForeignTable(letter.table.clone()))?;
-    let mut row = row.clone();
-    row.retain(|column, _| table.attribute(column).is_none_or(|attribute| !attribute.is_generated));
-    let (table, row) = (table.name().quoted(), &row);
-    let types = column_types(client, &table).await?;
-    let (delete, insert) = statements(&table, &config.router.event_id, row, &types)?;
-    let document = Value::Object(row.clone()).to_string();
-    client.batch_execute("begin").await?;
-    let replaced = client.execute(&delete, &[&document]).await?;
-    client.execute(&insert, &[&document]).await?;
-    client.batch_execute("commit").await?;
-    Ok(replaced > 0)
+
+    /// The row may have come from a partition or child; it goes back through the outbox table.
+    async fn table(&self) -> Result<OutboxTable, WriteBackError> {
+        let name = &self.letter.table;
+        let catalog = Catalog::of(self.control.client(), &self.config.tables, &self.config.publication).await?;
+        let has_row = |table: &OutboxTable| table.members.iter().any(|member| member.name.to_string() == *name);
+        catalog.tables.into_iter().find(has_row).ok_or_else(|| WriteBackError::ForeignTable(name.clone()))
+    }
+
+    /// `None` if the attempt is still running after ten seconds, or the server has discarded its status.
+    pub(super) async fn has_committed(&self, attempt: &Attempt) -> Result<Option<bool>, WriteBackError> {
+        let query = format!("select txid_status({})", attempt.transaction);
+        for _ in 0..100 {
+            let status: Option<String> = match self.control.client().query_one(&query, &[]).await {
+                // The id is in the future: a crash or a failover lost the transaction.
+                Err(error) if error.code() == Some(&SqlState::INVALID_PARAMETER_VALUE) => return Ok(Some(false)),
+                row => row?.try_get(0)?,
+            };
+            match status.as_deref() {
+                Some("committed") => return Ok(Some(!self.has_older_row(attempt).await?)),
+                Some("aborted") => return Ok(Some(false)),
+                Some(_) => tokio::time::sleep(Duration::from_millis(100)).await,
+                None => break,
+            }
+        }
+        Ok(None)
+    }
+
+    /// A server reuses the id of a transaction that it lost. The row that the attempt deleted then still exists.
+    async fn has_older_row(&self, attempt: &Attempt) -> Result<bool, WriteBackError> {
+        let Some(id) = &attempt.replaced else { return Ok(false) };
+        let query = format!(
+            "select exists (select from {} where {} = {} and age(xmin) > age('{}'::xid))",
+            self.table().await?.name().quoted(),
+            identifier(&self.config.router.event_id),
+            literal(id),
+            attempt.transaction as u32
+        );
+        Ok(self.control.client().query_one(&query, &[]).await?.try_get(0)?)
+    }
 }
 
 /// What the connector's own dead letters have as their source: `pillion-<system id>-<slot>`.
@@ -189,15 +285,19 @@ async fn column_types(client: &Client, table: &str) -> Result<HashMap<String, St
     rows.iter().map(|row| Ok((row.try_get(0)?, row.try_get(1)?))).collect()
 }
 
-/// DELETE and INSERT, each with the row as its one parameter.
+/// DELETE and INSERT, each with the row as its one parameter. The `truncated` columns come from a relation `stored`.
 fn statements(
     table: &str,
     id: &str,
     row: &Map<String, Value>,
     types: &HashMap<String, String>,
+    truncated: &[String],
 ) -> Result<(String, String), WriteBackError> {
     let value = |name: &str| {
         let kind = types.get(name).ok_or_else(|| WriteBackError::NoColumn(name.to_owned()))?;
+        if truncated.iter().any(|column| column == name) {
+            return Ok(format!("(select {} from stored)", identifier(name)));
+        }
         Ok::<_, WriteBackError>(format!("($1::text::jsonb ->> {})::{kind}", literal(name)))
     };
     let columns: Vec<String> = row.keys().map(|name| identifier(name)).collect();

@@ -6,6 +6,8 @@ pub(crate) mod dead_letter;
 pub(crate) mod doctor;
 pub(crate) mod health;
 mod holder;
+pub(crate) mod letters;
+pub(crate) mod lookup;
 pub(crate) mod outbox_only;
 pub(crate) mod probe;
 pub(crate) mod prune;

@@ -4,8 +4,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use pillion_client::{
-    AdminError, Assignment, Client, ClientError, ConsumedRecord, Consumer, ConsumerConfig, ErrorCode, IsolationLevel,
-    Offset,
+    AdminError, Assignment, Client, ClientError, ConsumedRecord, Consumer, ConsumerConfig, ConsumerLimits, ErrorCode,
+    IsolationLevel, Offset,
 };
 use thiserror::Error;
 use tokio::time::Instant;
@@ -78,12 +78,18 @@ pub(crate) struct TopicReader<'a> {
     /// Assigned to the last partition of `left`.
     consumer: Option<Consumer>,
     is_overtaken: bool,
+    memory_bytes: Option<usize>,
 }
 
 impl<'a> TopicReader<'a> {
     pub(crate) fn new(client: &'a Client, topic: &'a str, extent: &Extent) -> TopicReader<'a> {
         let left = Extent(extent.0.iter().rev().cloned().collect());
-        TopicReader { client, topic, left, consumer: None, is_overtaken: false }
+        TopicReader { client, topic, left, consumer: None, is_overtaken: false, memory_bytes: None }
+    }
+
+    /// Fetches little at a time, and fails at a record or a decoder that needs more than `memory_bytes`.
+    pub(crate) fn within(self, memory_bytes: usize) -> TopicReader<'a> {
+        TopicReader { memory_bytes: Some(memory_bytes), ..self }
     }
 
     pub(crate) fn offsets_left(&self) -> u64 {
@@ -106,12 +112,18 @@ impl<'a> TopicReader<'a> {
         let consumer = match &mut self.consumer {
             Some(consumer) => consumer,
             None => {
-                let config = ConsumerConfig {
+                let mut config = ConsumerConfig {
                     isolation_level: IsolationLevel::ReadCommitted,
                     fetch_max_wait: POLL,
                     ..ConsumerConfig::default()
                 };
+                let mut limits = ConsumerLimits::default();
+                if let Some(bytes) = self.memory_bytes {
+                    (config.fetch_max_bytes, limits.poll_bytes) = (128 << 10, 256 << 10);
+                    (limits.field_bytes, limits.decoder_bytes, limits.headers) = (bytes, 2 * bytes, Some(2048));
+                }
                 let mut consumer = self.client.consumer(config);
+                consumer.set_limits(limits);
                 consumer
                     .assign(vec![Assignment { topic: topic.to_owned(), partition, start: Offset::At(range.start) }])
                     .await?;

@@ -1,44 +1,201 @@
-//! A dead letter's row, written to its outbox again. The guard lets the request through only where `ui.allow.writes`
-//! says so.
+//! Lists, replays and dismisses dead letters.
+//!
+//! Letters are always read as the user. A request that names a connector reaches their states as that connector, as it
+//! does the outbox. One that names a topic does everything as the user.
 
-use axum::extract::State;
+use std::collections::BTreeMap;
+
 use axum::extract::rejection::JsonRejection;
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
 use axum::{Extension, Json};
-use pillion_cdc::outbox::{self, DeadLetter};
+use pillion_cdc::internal::letters::{self, Correction, Letter, LetterError, LetterState, Outcome, Resolver, States};
+use pillion_cdc::outbox::{DeadLetter, WriteBackError};
+use pillion_client::{Client, ConsumedRecord};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::error::ApiError;
-use super::{Api, connectors, messages};
+use super::error::{ApiError, with_causes};
+use super::{Api, Command, connectors};
 use crate::memory::Reservation;
+use crate::viewer::Role;
+use crate::watched::WatchedConnector;
 
-/// Which dead letter, of which connector.
+const LISTED_MAX: usize = 20;
+/// A longer text is not sent to the page, so it can be replaced there but not edited.
+const TEXT_BYTES_MAX: usize = 8 << 10;
+
 #[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Asked {
-    connector: String,
-    partition: i32,
-    offset: i64,
+pub(super) struct Listing {
+    connector: Option<String>,
+    topic: Option<String>,
 }
 
-/// Answers a POST of `/api/dead-letters/replay`: whether a row was replaced.
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Change {
+    connector: Option<String>,
+    topic: Option<String>,
+    partition: i32,
+    offset: i64,
+    /// The listed letter's identity, in case another one has taken its position.
+    letter: Option<String>,
+    #[serde(default)]
+    correction: Correction,
+}
+
+/// A dead-letter topic, and the client for its states.
+struct Scope {
+    topic: String,
+    connector: Option<WatchedConnector>,
+    client: Client,
+}
+
+impl Scope {
+    async fn of(api: &Api, connector: Option<&str>, topic: Option<&str>) -> Result<Scope, ApiError> {
+        api.cluster.check_leader()?;
+        match (connector, topic) {
+            (Some(_), None) if !api.watched.permits(Role::Monitor) => {
+                Err(ApiError::new(StatusCode::FORBIDDEN, Role::Monitor.refusal()))
+            }
+            (Some(name), None) => {
+                let connector = connectors::find(api, name)?;
+                let client = letters::connect(&connector.config).await?;
+                Ok(Scope { topic: connector.config.dead_letter_topic.clone(), connector: Some(connector), client })
+            }
+            (None, Some(topic)) => {
+                Ok(Scope { topic: topic.to_owned(), connector: None, client: api.cluster.for_topic(topic).await? })
+            }
+            _ => Err(ApiError::bad("name either a connector or a topic")),
+        }
+    }
+}
+
+impl Change {
+    async fn find(&self, api: &Api, memory: &Reservation) -> Result<(Scope, ConsumedRecord), ApiError> {
+        let scope = Scope::of(api, self.connector.as_deref(), self.topic.as_deref()).await?;
+        let (user, position) = (api.cluster.for_topic(&scope.topic).await?, (self.partition, self.offset));
+        let record = letters::read_record(&user, &scope.topic, position, record_bytes(memory)).await?;
+        let record = record.filter(|one| self.letter.as_ref().is_none_or(|id| *id == Letter(one).id().to_string()));
+        Ok((scope, record.ok_or_else(|| ApiError::missing("the dead letter does not exist"))?))
+    }
+}
+
+fn record_bytes(memory: &Reservation) -> usize {
+    memory.bytes() / 4
+}
+
+/// Handles `GET /api/dead-letters`: the newest letters, with the open ones first.
+pub(super) async fn list(
+    State(api): State<Api>,
+    Extension(memory): Extension<Reservation>,
+    Query(listing): Query<Listing>,
+) -> Result<Json<Value>, ApiError> {
+    let scope = Scope::of(&api, listing.connector.as_deref(), listing.topic.as_deref()).await?;
+    let (states, warning) = match States::read(&scope.client, &scope.topic).await {
+        Err(LetterError::Forbidden(reason)) => (None, Some(reason)),
+        read => (Some(read?), None),
+    };
+    let (mut total, mut open, mut listed) = (0_u64, 0, BTreeMap::new());
+    letters::scan(&api.cluster.for_leader().await?, &scope.topic, record_bytes(&memory), |record| {
+        let state = states.as_ref().map(|states| states.of(record));
+        let is_open = state == Some(LetterState::Open);
+        (total, open) = (total + 1, open + u64::from(is_open));
+        listed.insert((is_open, record.timestamp_ms, record.offset, record.partition), summary(&scope, record, state));
+        if listed.len() > LISTED_MAX {
+            listed.pop_first();
+        }
+        Ok(())
+    })
+    .await?;
+    let (open, listed) = (states.map(|_| open), Vec::from_iter(listed.into_values().rev()));
+    if scope.connector.is_some() {
+        api.watched.set_open_letters(&scope.topic, open);
+    }
+    Ok(Json(json!({ "topic": scope.topic, "total": total, "open": open, "letters": listed, "warning": warning })))
+}
+
+fn summary(scope: &Scope, record: &ConsumedRecord, state: Option<LetterState>) -> Value {
+    let short = |text: &str| text[..text.floor_char_boundary(1024)].to_owned();
+    let letter = Letter(record);
+    json!({
+        "letter": letter.id().to_string(),
+        "partition": record.partition,
+        "offset": record.offset,
+        "timestampMs": record.timestamp_ms,
+        "state": state,
+        "key": record.key.as_deref().map(|key| String::from_utf8_lossy(&key[..key.len().min(256)])),
+        "id": letter.event_id().map(short),
+        "reason": letter.reason().map(short),
+        "origin": letter.origin().map(short),
+        "group": letter.group().map(short),
+        "fields": fields(scope, record),
+    })
+}
+
+/// The names and values that a replay can correct, with the payload last; `None` if this scope cannot replay the letter.
+fn fields(scope: &Scope, record: &ConsumedRecord) -> Option<Vec<Value>> {
+    let field = |name: &str, text: Option<&str>| json!([name, text.filter(|text| text.len() <= TEXT_BYTES_MAX)]);
+    let Some(connector) = &scope.connector else {
+        let parts = [("topic", None), ("key", record.key.as_deref()), ("payload", record.value.as_deref())];
+        let parts = parts.map(|(name, bytes)| field(name, bytes.and_then(|bytes| str::from_utf8(bytes).ok())));
+        return Letter(record).group().map(|_| parts.into());
+    };
+    let (letter, router) = (DeadLetter::read(record.value.as_deref()?).ok()?, &connector.config.router);
+    let Some(row) = &letter.row else { return Some(vec![field("content", Some(&letter.message?.content))]) };
+    let column =
+        |name: &String| Some(field(name, row.get(name)?.as_str().filter(|_| !letter.truncated.contains(name))));
+    Some([&router.route_by, &router.event_key, &router.event_payload].into_iter().filter_map(column).collect())
+}
+
+/// Handles `POST /api/dead-letters/replay`.
 pub(super) async fn replay(
     State(api): State<Api>,
     Extension(memory): Extension<Reservation>,
-    asked: Result<Json<Asked>, JsonRejection>,
+    change: Result<Json<Change>, JsonRejection>,
 ) -> Result<Json<Value>, ApiError> {
-    let Json(asked) = asked.map_err(|rejection| api.rejected(&rejection))?;
-    let connector = connectors::find(&api, &asked.connector)?;
-    if connector.config.capture.is_enabled() {
+    let Json(change) = change.map_err(|rejection| api.rejected(&rejection))?;
+    if let Some(name) = &change.connector
+        && connectors::find(&api, name)?.config.capture.is_enabled()
+    {
         return Err(ApiError::bad(
             "a captured table's dead letter cannot be replayed, because that would write to the table; publish the row \
              again with pillion cdc snapshot",
         ));
     }
-    let position = (asked.partition, asked.offset);
-    let (_, record) = messages::read(&api, &memory, &connector.config.dead_letter_topic, position, usize::MAX).await?;
-    let value = record.into_whole_value().ok_or_else(|| ApiError::too_large("the dead letter"))?;
-    let letter = DeadLetter::read(&value).map_err(|error| ApiError::bad(error.to_string()))?;
-    let replaced = outbox::write_back(&connector.config, &letter).await.map_err(|error| ApiError::upstream(&error))?;
-    Ok(Json(json!({ "replaced": replaced, "table": letter.table })))
+    let (scope, record) = change.find(&api, &memory).await?;
+    let mut resolver = Resolver::open(&scope.client, &scope.topic, record_bytes(&memory)).await?;
+    let outcome = match &scope.connector {
+        Some(connector) => resolver.replay_row(&connector.config, &record, &change.correction).await?,
+        None => resolver.replay_record(&record, &change.correction).await?,
+    };
+    Ok(Json(json!({
+        "replaced": outcome == Outcome::Replaced,
+        "alreadyReplayed": outcome == Outcome::AlreadyReplayed,
+        "table": scope.connector.as_ref().and(Letter(&record).origin()),
+    })))
+}
+
+/// Handles `POST /api/dead-letters/dismiss`.
+pub(super) async fn dismiss(
+    State(api): State<Api>,
+    Extension(memory): Extension<Reservation>,
+    Command(change): Command<Change>,
+) -> Result<Json<Value>, ApiError> {
+    let (scope, record) = change.find(&api, &memory).await?;
+    let mut resolver = Resolver::open(&scope.client, &scope.topic, record_bytes(&memory)).await?;
+    resolver.dismiss(&[Letter(&record).id()]).await?;
+    Ok(Json(json!({ "state": resolver.state(&record) })))
+}
+
+impl From<LetterError> for ApiError {
+    fn from(error: LetterError) -> ApiError {
+        match &error {
+            LetterError::Refused(_) | LetterError::Row(WriteBackError::NotADeadLetter(_)) => {
+                ApiError::bad(error.to_string())
+            }
+            LetterError::Forbidden(_) => ApiError::new(StatusCode::FORBIDDEN, with_causes(&error)),
+            LetterError::Row(_) | LetterError::Cluster(_) => ApiError::upstream(&error),
+        }
+    }
 }

@@ -5,12 +5,15 @@
 //! rates of them.
 
 mod access;
+mod avro;
 mod broker;
 mod captured_tables;
+mod change;
 mod clients;
 mod cluster;
 mod connectors;
 mod dead_letters;
+mod decoder;
 mod error;
 mod filter;
 mod groups;
@@ -26,6 +29,7 @@ mod scan;
 mod search;
 mod share_group;
 mod subscriptions;
+pub(crate) mod timeline;
 mod topic_admin;
 mod topics;
 mod traces;
@@ -69,6 +73,7 @@ const ROUTES: &[Route] = &[
     ("/api/topic/delete", Role::User, || post(topic_admin::delete)),
     ("/api/messages", Role::User, || get(messages::browse).post(produce::produce)),
     ("/api/message", Role::User, || get(messages::one)),
+    ("/api/timeline", Role::User, || get(timeline::show)),
     ("/api/groups", Role::User, || get(groups::list)),
     ("/api/group", Role::User, || get(groups::describe)),
     ("/api/group/reset-offsets", Role::User, || post(reset_offsets::reset)),

@@ -101,7 +101,9 @@ pub(super) async fn produce(
 
 /// Whether a topic belongs to the cluster or to a connector of any process.
 pub(super) fn is_protected(topic: &TopicDescription) -> bool {
-    topic.is_internal || SourceName::is_progress_topic(&topic.name)
+    topic.is_internal
+        || SourceName::is_progress_topic(&topic.name)
+        || topic.name.starts_with(&pillion_cdc::internal::letters::state_topic(""))
 }
 
 fn bytes(payload: Payload) -> Result<Bytes, ApiError> {

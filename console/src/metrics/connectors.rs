@@ -4,7 +4,7 @@ use pillion_cdc::{Snapshot, State, Status};
 
 use crate::exposition::{Exposition, Kind};
 use crate::history::now_ms;
-use crate::watched::WatchedConnector;
+use crate::watched::{Watched, WatchedConnector};
 
 /// Every state a connector can be in, and what its label says.
 const STATES: [(State, &str); 6] = [
@@ -19,6 +19,21 @@ const STATES: [(State, &str); 6] = [
 /// How a state is called in labels and on the page.
 pub(crate) fn state_name(state: State) -> &'static str {
     STATES.iter().find(|(known, _)| *known == state).map_or("unknown", |(_, name)| name)
+}
+
+/// A connector has a series only while its count is known.
+pub(super) fn write_open_letters(exposition: &mut Exposition, watched: &Watched) {
+    let (connectors, counts) = (watched.connectors(), watched.open_letters());
+    if connectors.is_empty() {
+        return;
+    }
+    let help = "Letters in the connector's dead-letter topic that are neither replayed nor dismissed.";
+    let mut family = exposition.family(Kind::Gauge, "pillion_connector_open_dead_letters", help);
+    for connector in &connectors {
+        if let Some(count) = counts.get(&connector.config.dead_letter_topic) {
+            family.series(&[("connector", &connector.name)], *count as f64);
+        }
+    }
 }
 
 /// Writes the connectors' numbers.
@@ -62,6 +77,9 @@ fn failures(exposition: &mut Exposition, connectors: &[WatchedConnector]) {
         "1 from a fatal error until a retry succeeds (on.failure=pause).",
         |status| status.pause().is_some().into(),
     );
+    each(Kind::Gauge, "pillion_connector_prune_failing", "1 while outbox.retention.ms cannot be applied.", |status| {
+        pillion_cdc::internal::prune_error(status).is_some().into()
+    });
     each(Kind::Gauge, "pillion_connector_suspended", "1 while an operator has paused the connector.", |status| {
         status.suspended_since_ms().is_some().into()
     });

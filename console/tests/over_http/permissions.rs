@@ -27,6 +27,7 @@ const REQUESTS: &[(&str, &str, u16, u16)] = &[
     ("/api/messages?topic=hidden-topic", "", 403, 403),
     ("/api/messages", r#"{"topic":"hidden-topic"}"#, 403, 403),
     ("/api/message?topic=hidden-topic&partition=0&offset=0", "", 403, 403),
+    ("/api/timeline?q=42", "", 200, 200),
     ("/api/groups", "", 200, 200),
     ("/api/group?name=hidden-group", "", 403, 403),
     ("/api/group/reset-offsets", r#"{"group":"hidden-group","topic":"hidden-topic","to":"latest"}"#, 403, 403),

@@ -1,13 +1,18 @@
-//! `pillion dead-letter`: what the connector could not publish, and publishing it after all.
+//! `pillion dead-letter`: the rows that a connector could not publish, and the records that a share group gave up on.
 
+mod dismiss;
 mod found;
 mod replay;
+mod selection;
 
 use std::io::{BufWriter, Write};
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
-use pillion_cdc::outbox::DeadLetter;
+use pillion_cdc::ConnectorConfig;
+use pillion_cdc::internal::letters::{Letter, LetterError, States, count_open};
+use pillion_cdc::outbox::{DeadLetter, Health};
+use pillion_client::Client;
 use serde_json::{Value, json};
 
 use self::found::{Found, LETTERS_MAX, Place, held_bytes_max, locate, read, scan};
@@ -22,15 +27,18 @@ const DEFAULT_TOPIC: &str = "outbox.dead-letter";
 /// The memory of a listed row apart from its text: a JSON object, or the cells of a table being laid out.
 const ROW_BYTES: usize = 3 << 10;
 
-/// List, show and replay rows that could not be published
+/// List, replay and dismiss the dead letters of connectors and share groups
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   pillion dead-letter list
   pillion dead-letter show 0:17                       partition 0, offset 17
   pillion dead-letter replay 0:17 --postgres URL --bootstrap H:9092 --column 'payload={\"total\": 100}'
+  pillion dead-letter dismiss 0:18
+  pillion dead-letter list --topic dlq.jobs           a share group's
 
-With on.error=dead-letter, the connector writes such rows to the dead-letter topic.
+A letter is open until it is replayed or dismissed.
+With on.error=dead-letter, the connector writes rows that it cannot publish to the dead-letter topic.
 With capture=tables that is <topic.prefix>.dead-letter. Such a change cannot be replayed, because it
 could overwrite a newer one: fix the cause, then run `pillion cdc snapshot TABLE --from KEY --to KEY`.")]
 pub(super) struct Arguments {
@@ -44,9 +52,10 @@ enum Command {
     List(List),
     Show(Show),
     Replay(replay::Replay),
+    Dismiss(dismiss::Dismiss),
 }
 
-/// List dead letters with the reason for each
+/// List dead letters with the state and the reason of each
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
@@ -62,6 +71,9 @@ struct List {
     /// List only rows whose reason contains this text
     #[arg(long, value_name = "TEXT")]
     reason: Option<String>,
+    /// List only letters in this state
+    #[arg(long, value_parser = ["open", "replayed", "dismissed"])]
+    state: Option<String>,
     /// Print one JSON object per line
     #[arg(short = 'J', long)]
     json: bool,
@@ -95,6 +107,7 @@ impl Arguments {
             Command::List(list) => process::run(Kind::Tool, list.execute()),
             Command::Show(show) => process::run(Kind::Tool, show.execute()),
             Command::Replay(replay) => replay.execute(),
+            Command::Dismiss(dismiss) => dismiss.execute(),
         }
     }
 }
@@ -106,24 +119,29 @@ impl List {
         let (mut page, mut bytes, bytes_max) = (Vec::new(), 0, held_bytes_max());
         let topics = client.admin().list_topics().await?;
         if topics.iter().any(|known| known.name == self.topic) {
+            let states = match self.state {
+                Some(_) => Some(States::read(&client, &self.topic).await?),
+                None => permitted_states(&client, &self.topic).await?,
+            };
             scan(&client, &self.topic, &[], |one| {
-                let letter = one.letter();
-                if !self.is_wanted(letter.as_ref()) {
+                let row = summary(&one, one.letter().as_ref(), states.as_ref());
+                if !self.is_wanted(&row) {
                     return Ok(());
                 }
                 if bytes > bytes_max || page.len() >= LETTERS_MAX {
                     self.print(std::mem::take(&mut page))?;
                     bytes = 0;
                 }
-                let row = summary(&one, letter.as_ref());
                 bytes += ROW_BYTES + 4 * row.to_string().len();
                 page.push((one.order(), row));
                 Ok(())
             })
             .await?;
         }
-        // A table connector's dead letters are in a topic of their own, and an empty list would hide them.
-        let mut others = topics.iter().filter(|known| known.name != self.topic && known.name.ends_with(".dead-letter"));
+        // Table connectors and share groups have topics of their own, and an empty list would hide them.
+        let has_letters =
+            |name: &str| name.starts_with("dlq.") || name.ends_with(".dead-letter") && !name.starts_with("__");
+        let mut others = topics.iter().filter(|known| known.name != self.topic && has_letters(&known.name));
         if let Some(other) = others.next().filter(|_| self.topic == DEFAULT_TOPIC && !self.json) {
             let hint = format!("there is another dead-letter topic. List it with --topic {}", escaped(&other.name));
             let _ = writeln!(std::io::stderr(), "note: {hint}");
@@ -132,16 +150,20 @@ impl List {
         self.print(page)
     }
 
-    fn is_wanted(&self, letter: Option<&DeadLetter>) -> bool {
-        let Some(letter) = letter else { return self.table.is_none() && self.reason.is_none() };
-        self.table.as_ref().is_none_or(|table| *table == letter.table)
-            && self.reason.as_ref().is_none_or(|reason| letter.reason.contains(reason.as_str()))
+    fn is_wanted(&self, row: &Value) -> bool {
+        self.table.as_ref().is_none_or(|table| row["table"] == *table)
+            && self.state.as_ref().is_none_or(|state| row["state"] == *state)
+            && self.reason.as_ref().is_none_or(|part| row["reason"].as_str().is_some_and(|text| text.contains(part)))
     }
 
     fn print(&self, mut page: Vec<((i64, Place), Value)>) -> Result<()> {
         page.sort_unstable_by_key(|(order, _)| *order);
         let mut stdout = BufWriter::new(std::io::stdout().lock());
-        let mut table = Table::new(["POSITION", "TIME", "TABLE", "LSN", ">ORDINAL", "ID", "REASON"]);
+        let ([first, second, third], origin) = match page.iter().any(|(_, row)| row["group"].is_string()) {
+            true => (["TOPIC", "GROUP", ">DELIVERIES"], ["topic", "group", "deliveries"]),
+            false => (["TABLE", "LSN", ">ORDINAL"], ["table", "commitLsn", "ordinal"]),
+        };
+        let mut table = Table::new(["POSITION", "TIME", first, second, third, "ID", "STATE", "KEY", "REASON"]);
         for ((timestamp_ms, place), row) in page {
             if self.json {
                 write_json(&mut stdout, &row)?;
@@ -152,8 +174,10 @@ impl List {
                 Value::String(text) => text.clone(),
                 other => other.to_string(),
             };
-            let [name, lsn, ordinal, reason] = ["table", "commitLsn", "ordinal", "reason"].map(|name| cell(name, "?"));
-            table.push([place.to_string(), instant(timestamp_ms), name, lsn, ordinal, cell("id", ""), reason]);
+            let [first, second, third] = origin.map(|name| cell(name, "?"));
+            let (id, state, reason) = (cell("id", ""), cell("state", "?"), cell("reason", "?"));
+            let key = cell("key", "").chars().take(64).collect();
+            table.push([place.to_string(), instant(timestamp_ms), first, second, third, id, state, key, reason]);
         }
         if !self.json {
             table.write(&mut stdout)?;
@@ -162,7 +186,24 @@ impl List {
     }
 }
 
-fn summary(one: &Found, letter: Option<&DeadLetter>) -> Value {
+/// The number of open letters in a connector's topic, if it can be known.
+pub(super) async fn open_letters(config: &ConnectorConfig, health: &Health) -> Option<u64> {
+    match health.cluster.as_ref().ok()?.dead_letters {
+        0 => Some(0),
+        _ => count_open(config).await.ok(),
+    }
+}
+
+/// `None`, with a note, for a user who may read only the letters.
+async fn permitted_states(client: &Client, topic: &str) -> Result<Option<States>> {
+    match States::read(client, topic).await {
+        Err(LetterError::Forbidden(reason)) => Ok(writeln!(std::io::stderr(), "note: {reason}").map(|()| None)?),
+        read => Ok(Some(read?)),
+    }
+}
+
+fn summary(one: &Found, letter: Option<&DeadLetter>, states: Option<&States>) -> Value {
+    let headers = Letter(&one.record);
     json!({
         "partition": one.record.partition,
         "offset": one.record.offset,
@@ -172,7 +213,12 @@ fn summary(one: &Found, letter: Option<&DeadLetter>) -> Value {
         "commitLsn": letter.map(|letter| &letter.commit_lsn),
         "ordinal": letter.map(|letter| letter.ordinal),
         "id": one.id(),
-        "reason": letter.map(|letter| &letter.reason),
+        "key": one.record.key.as_deref().map(String::from_utf8_lossy),
+        "state": states.map(|states| states.of(&one.record)),
+        "group": headers.group(),
+        "topic": headers.share("topic"),
+        "deliveries": headers.share("delivery.count").and_then(|count| count.parse::<u32>().ok()),
+        "reason": headers.reason().or(letter.map(|letter| letter.reason.as_str())),
         "truncated": letter.map(|letter| &letter.truncated),
     })
 }
@@ -181,18 +227,24 @@ impl Show {
     async fn execute(self) -> Result<()> {
         let client = self.cluster.connect().await?;
         let groups = locate(&client, &self.topic, &self.places).await?;
+        let states = permitted_states(&client, &self.topic).await?;
         for group in &groups {
             let found = read(&client, &self.topic, group).await?;
             let mut stdout = BufWriter::new(std::io::stdout().lock());
             for one in &found {
+                let state = states.as_ref().map(|states| states.of(&one.record).name());
                 match self.json {
                     true => {
                         let mut document = record_document(&one.record);
                         let value = one.record.value.as_deref().and_then(|value| serde_json::from_slice(value).ok());
                         document["letter"] = value.unwrap_or(Value::Null);
+                        document["state"] = json!(state);
                         write_json(&mut stdout, &document)?;
                     }
-                    false => write_pretty(&mut stdout, &one.record)?,
+                    false => {
+                        write_pretty(&mut stdout, &one.record)?;
+                        writeln!(stdout, "state: {}", state.unwrap_or("?"))?;
+                    }
                 }
             }
             stdout.flush()?;

@@ -197,10 +197,20 @@ async fn a_connector_with_only_its_acls_publishes_exactly_once_across_a_kill() -
     let records = secured.wait_for_records("outbox.event.order", 150, &second).await?;
     assert_eq!(records, (1..=150).map(|number| format!("{number}\n")).collect::<String>());
     assert_eq!(secured.wait_for_records("outbox.dead-letter", 1, &second).await?.lines().count(), 1);
-    let denials = secured.broker.log();
-    assert!(!denials.to_lowercase().contains("denied"), "{denials}");
+    let denials = secured.broker.log().to_lowercase();
+    // Counting the open dead letters is optional, and has its own grant.
+    assert!(denials.lines().all(|line| !line.contains("denied") || line.contains("__pillion-states-")), "{denials}");
 
     let outbox = |line| secured.as_user(("outbox", &password), line);
+    secured.admin("acl grant outbox --operation read --topic outbox.dead-letter").await?;
+    let (code, listed, note) = outbox("dead-letter list").output().await?;
+    assert!(
+        code == 0 && listed.contains("not a topic") && note.contains("--dead-letters outbox.dead-letter"),
+        "{note}"
+    );
+    fails_with(outbox("dead-letter dismiss --all"), "--dead-letters outbox.dead-letter").await?;
+    secured.admin("acl grant outbox --dead-letters outbox.dead-letter").await?;
+    assert!(outbox("dead-letter dismiss --all").succeed().await?.starts_with("dismissed"));
     fails_with(outbox("consume outbox.event.order --from start -n 1"), "TOPIC_AUTHORIZATION_FAILED").await?;
     fails_with(outbox("topic create other"), "TOPIC_AUTHORIZATION_FAILED").await
 }

@@ -95,6 +95,7 @@ const ORDERS: &[Order] = &[
             "republish",
             "audit",
             "snapshot",
+            "letters",
             "dead_letter",
             "probe",
             "coverage",

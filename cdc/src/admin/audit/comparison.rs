@@ -24,6 +24,7 @@ struct Matches {
     count: u64,
     /// Those that no row accounts for yet.
     unclaimed: u64,
+    has_open_letter: bool,
 }
 
 impl Matches {
@@ -34,6 +35,7 @@ impl Matches {
             if record.key == key {
                 matches.first.get_or_insert(record);
                 matches.count += 1;
+                matches.has_open_letter |= record.is_open;
             }
         }
         Ok(Matches { unclaimed: matches.count, ..matches })
@@ -79,7 +81,14 @@ impl Comparison<'_> {
         }
         match record {
             _ if flags.has(Flags::OUT_OF_SCOPE) => {}
-            Some(record) if record.key.topic == DEAD_LETTERS => self.report.dead_lettered += 1,
+            Some(record) if record.key.topic == DEAD_LETTERS => match letters.has_open_letter {
+                // A replay has written the row again, and the connector has not reached it.
+                false if flags.has(Flags::PENDING) => self.report.pending += 1,
+                is_open => {
+                    self.report.dead_lettered += 1;
+                    self.report.dismissed += u64::from(!is_open);
+                }
+            },
             Some(_) => self.report.delivered += 1,
             None if flags.has(Flags::PENDING) => self.report.pending += 1,
             None if events.count + letters.count > 0 => self.report.add_unverifiable(Unverifiable::AmbiguousId, 1),

@@ -66,6 +66,8 @@ pub(super) struct Record {
     /// A time by which its row had been committed, in microseconds since the Unix epoch, if its timestamp gives one.
     pub(super) committed_by: Option<i64>,
     pub(super) partition: i32,
+    /// Whether it is an open dead letter.
+    pub(super) is_open: bool,
 }
 
 /// Numbers the topics that rows are routed to, from 1.
@@ -198,16 +200,22 @@ impl Entry for Absent {
 }
 
 impl Entry for Record {
-    const SIZE: usize = Key::SIZE + 12;
+    const SIZE: usize = Key::SIZE + 13;
 
     fn encode(&self, bytes: &mut Vec<u8>) {
         self.key.encode(bytes);
         bytes.put_i64(self.committed_by.unwrap_or(i64::MIN));
         bytes.put_i32(self.partition);
+        bytes.put_u8(self.is_open.into());
     }
 
     fn decode(bytes: &mut &[u8]) -> Record {
-        Record { key: Key::decode(bytes), committed_by: get_time(bytes), partition: bytes.get_i32() }
+        Record {
+            key: Key::decode(bytes),
+            committed_by: get_time(bytes),
+            partition: bytes.get_i32(),
+            is_open: bytes.get_u8() != 0,
+        }
     }
 }
 

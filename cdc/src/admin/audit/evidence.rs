@@ -81,7 +81,7 @@ impl Evidence {
         if start.transactions.len() > TRANSACTIONS_MAX {
             start.transactions.pop_last();
         }
-        let Some(&Record { key, committed_by: Some(committed), partition }) = record else { return };
+        let Some(&Record { key, committed_by: Some(committed), partition, .. }) = record else { return };
         let keep_earliest = |time: &mut Option<i64>| *time = Some(time.map_or(committed, |time| time.min(committed)));
         keep_earliest(&mut start.first_commit);
         if let Some(first) = self.logs.get_mut(&key.topic).and_then(|log| log.truncated.get_mut(&partition)) {

@@ -16,6 +16,8 @@ pub struct Audit {
     pub delivered: u64,
     /// Rows that are in the dead-letter topic instead.
     pub dead_lettered: u64,
+    /// Those of them that have no open letter, because it was dismissed or replayed under another id.
+    pub dismissed: u64,
     /// Rows whose event was not found and that the committed progress is not known to cover.
     pub pending: u64,
     /// Rows whose event is absent, with nothing to explain it.

@@ -13,7 +13,7 @@ fn place(time: i64, transaction: u32) -> Place {
 }
 
 fn record(topic: u32, partition: i32, committed_by: i64) -> Record {
-    Record { key: Key { id: Id::new(b"found"), topic }, committed_by: Some(committed_by), partition }
+    Record { key: Key { id: Id::new(b"found"), topic }, committed_by: Some(committed_by), partition, is_open: false }
 }
 
 fn evidence(truncated: &[(u32, i32)]) -> Evidence {

@@ -8,6 +8,7 @@ use super::entries::{DEAD_LETTERS, Id, Key, Record, TopicNames};
 use super::evidence::TopicLog;
 use super::report::Unverifiable;
 use super::{AuditError, AuditStage, Context};
+use crate::admin::letters::{Letter, LetterError, LetterState, States};
 use crate::config::OnError;
 use crate::progress::SourceName;
 use crate::readback::{self, ReadError, Sorter, TopicReader, is_unknown};
@@ -39,7 +40,15 @@ pub(super) async fn read(
         }
     }
     let total = extents.iter().map(|extent| extent.partitions.offsets()).sum();
-    let mut reader = Reader { context, source: source.transactional_id(), records: Sorter::new(), done: 0, total };
+    let mut states = States::default();
+    if extents.iter().any(|extent| extent.number == DEAD_LETTERS) {
+        match States::read(context.client, &context.config.dead_letter_topic).await {
+            Err(LetterError::Forbidden(reason)) => tracing::warn!("all dead letters count as open: {reason}"),
+            read => states = read.map_err(AuditError::cluster)?,
+        }
+    }
+    let mut reader =
+        Reader { context, states, source: source.transactional_id(), records: Sorter::new(), done: 0, total };
     let mut logs = BTreeMap::new();
     for mut extent in extents {
         if !reader.read(&extent).await? {
@@ -87,6 +96,7 @@ struct Reader<'a> {
     context: Context<'a>,
     /// The connector's name in its dead letters. Connectors share that topic.
     source: String,
+    states: States,
     records: Sorter<Record>,
     done: u64,
     total: u64,
@@ -116,13 +126,15 @@ impl Reader<'_> {
             Some(source) => extent.number == DEAD_LETTERS && source == self.source.as_bytes(),
             None => extent.number != DEAD_LETTERS,
         };
-        if !is_expected {
+        // A share group's replay is a deliberate copy, not a second delivery by the connector.
+        if !is_expected || header(Letter::REPLAY_HEADER).is_some() {
             return Ok(());
         }
         self.records.push(Record {
             key: Key { id: Id::new(id), topic: extent.number },
             committed_by: end_of_millisecond(record.timestamp_ms).filter(|_| extent.has_commit_times),
             partition: record.partition,
+            is_open: extent.number == DEAD_LETTERS && self.states.of(record) == LetterState::Open,
         })
     }
 }

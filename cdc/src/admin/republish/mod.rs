@@ -17,9 +17,12 @@ mod tests;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use super::dead_letter::letters_source;
 use super::holder::reader;
+use super::letters::{self, LetterError};
 use crate::config::{ConnectorConfig, Delivery, OnError};
 use crate::postgres::pgoutput::Cell;
+use crate::postgres::quoting::{identifier, literal};
 use crate::postgres::{Client, Control, TableName};
 use crate::progress::SourceName;
 use crate::publish::{Asked, Cluster, KafkaCluster, PublishError, Publisher};
@@ -127,6 +130,50 @@ pub async fn republish_with<C: Cluster>(
     }
     sender.publisher.close().await;
     outcome.map(|()| sender.published)
+}
+
+/// Publishes the row with this id, also while the connector runs, and returns its topic. A dry run only routes it.
+///
+/// # Errors
+/// [`RepublishError`], also if the row has an open dead letter, whose replay would publish it a second time.
+pub async fn republish_row(config: &ConnectorConfig, id: &str, is_dry_run: bool) -> Result<String, RepublishError> {
+    let failed = |source: Box<dyn std::error::Error + Send + Sync>| RepublishError::Row { id: id.to_owned(), source };
+    let router = Router::new(config.router.clone())?.with_row_bytes_max(config.row_bytes_max);
+    let system_id = identity::identify(&Control::connect(&config.postgres).await?).await?.system_id;
+    let (own, mut open) = (letters_source(config).await?, None);
+    let searched = letters::each_open(config, |letter| {
+        if letter.event_id() == Some(id) && letter.source() == Some(&own) {
+            open = Some(format!("{}:{}", letter.0.partition, letter.0.offset));
+        }
+    });
+    match searched.await {
+        Err(LetterError::Forbidden(_)) if config.on_error != OnError::DeadLetter => {}
+        searched => searched.map_err(|error| failed(error.into()))?,
+    }
+    if let Some(place) = open {
+        return Err(failed(format!("it has an open dead letter; run `pillion dead-letter replay {place}`").into()));
+    }
+    let (control, tables) = begin(config, &RepublishFrom::Id(id.to_owned())).await?;
+    let table = selection::holder(control.client(), &tables, config, id).await?;
+    let (columns, name, key) = (table.columns(&[]), table.quoted(), identifier(&config.router.event_id));
+    let query = format!("select {columns} from {name} where {} and {key} = {} limit 1", table.filter, literal(id));
+    let row = table.rows(control.client(), &query).await?.next().await?;
+    let row = row.ok_or_else(|| failed("the publication's row filter excludes it".into()))?;
+    // With its original time, an old event might be deleted by retention at once.
+    let now_ms = jiff::Timestamp::now().as_millisecond();
+    let event = router.route(&router.layout(&table.relation)?, &row, now_ms).map_err(|error| failed(error.into()))?;
+    let topic = event.topic.to_string();
+    if !is_dry_run {
+        let cluster = KafkaCluster::new(&ConnectorConfig { delivery: Delivery::AtLeastOnce, ..config.clone() });
+        let source = SourceName { system_id, slot: config.slot.clone() };
+        let publisher = cluster.connect(&source).await.map_err(RepublishError::Cluster)?;
+        let (unacknowledged, published) = Default::default();
+        let mut sender = Sender { publisher, on_error: OnError::Stop, unacknowledged, published };
+        sender.send(event, id.to_owned()).await?;
+        sender.settle(0).await?;
+        sender.publisher.close().await;
+    }
+    Ok(topic)
 }
 
 /// A transaction in which everything is read, so that all tables are seen as of one moment.

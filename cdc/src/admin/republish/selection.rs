@@ -108,7 +108,7 @@ pub(super) async fn selection(
 }
 
 /// The table that has the event.
-async fn holder<'t>(
+pub(super) async fn holder<'t>(
     client: &Client,
     tables: &'t [Table],
     config: &ConnectorConfig,

@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use anyhow::{Result, ensure};
 use clap::{ArgGroup, Args};
 use pillion_cdc::KafkaOptions;
+use pillion_cdc::internal::letters;
 use pillion_client::AclOperation::{
     All, Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, IdempotentWrite, Read,
     TwoPhaseCommit, Write,
@@ -16,8 +17,18 @@ use pillion_client::{Acl, AclOperation, AclPatternType, AclPermission, AclResour
 use crate::cli::user;
 
 /// The ids of the flags that select ACLs.
-pub(super) const FLAGS: [&str; 9] =
-    ["consume", "produce", "connector", "operations", "topics", "groups", "transactional_ids", "on_cluster", "hosts"];
+pub(super) const FLAGS: [&str; 10] = [
+    "consume",
+    "produce",
+    "connector",
+    "dead_letters",
+    "operations",
+    "topics",
+    "groups",
+    "transactional_ids",
+    "on_cluster",
+    "hosts",
+];
 
 const CONNECTOR_HEADING: &str = "Options of --connector";
 /// The start of every connector's transactional id, `pillion-<system id>-<slot>`.
@@ -36,13 +47,16 @@ pub(super) struct Permissions {
     /// Run a connector: its event topics, dead-letter topic, progress topic and transactional id
     #[arg(long, group = "action")]
     connector: bool,
+    /// List, replay and dismiss the dead letters in these topics: READ on them, and access to their states
+    #[arg(long, value_name = "TOPIC", group = "action", value_delimiter = ',', value_parser = topic)]
+    dead_letters: Vec<AclResource>,
     /// Perform this operation, such as read, alter-configs or all, on each --topic, --group, --transactional-id and
     /// --cluster; can be repeated
     #[arg(
         long = "operation",
         value_name = "OPERATION",
         group = "action",
-        conflicts_with_all = ["consume", "produce", "connector"],
+        conflicts_with_all = ["consume", "produce", "connector", "dead_letters"],
         value_delimiter = ',',
         value_parser = operation
     )]
@@ -141,6 +155,11 @@ impl Permissions {
             }
             entries.extend(resources.iter().map(|resource| (resource.clone(), operations)));
         }
+        for topic in &self.dead_letters {
+            entries.push((topic.clone(), &[Read]));
+            entries.push((named_after(topic, Topic, letters::state_topic), &[Read, Write, Create]));
+            entries.push((named_after(topic, TransactionalId, letters::transactional_id), &[Write]));
+        }
         if self.connector {
             ensure!(permission == AclPermission::Allow, "--connector cannot be denied; use --produce with its topics");
             entries.extend(self.names.entries()?);
@@ -204,6 +223,14 @@ impl ConnectorNames {
             entries.push((prefix(Topic, progress.clone()), &[Describe]));
         }
         Ok(entries)
+    }
+}
+
+/// The resources whose names are derived from those of `topic`, which may be a prefix or `*`.
+fn named_after(topic: &AclResource, kind: AclResourceType, name: fn(&str) -> String) -> AclResource {
+    match topic.name.as_str() {
+        "*" => AclResource::new(kind, name(""), AclPatternType::Prefixed),
+        start => AclResource::new(kind, name(start), topic.pattern_type),
     }
 }
 

@@ -1,14 +1,14 @@
-//! `pillion dead-letter replay`: writes rows to their outbox again.
+//! `pillion dead-letter replay`: writes rows to their outbox again, and share groups' records to a topic.
 
-use anyhow::{Context, Result, bail};
-use clap::{ArgGroup, Args};
+use anyhow::{Result, bail};
+use clap::Args;
 use pillion_cdc::ConnectorConfig;
-use pillion_cdc::outbox::{self, DeadLetter};
+use pillion_cdc::internal::letters::{Correction, Letter, LetterError, LetterState, Outcome, Resolver};
+use pillion_trace_context::causes;
 use serde_json::json;
 
-use super::found::{Found, Place, locate, read};
-use crate::cli::cluster::Cluster;
-use crate::cli::connectors::ConnectorsFlags;
+use super::found::{Found, held_bytes_max, read};
+use super::selection::SelectionFlags;
 use crate::cli::process::{self, Kind};
 use crate::cli::report::Report;
 
@@ -16,96 +16,114 @@ const TABLE_CHANGE: &str = "a change of a captured table (capture=tables) cannot
     newer one. Fix the cause, then publish the row's current state with `pillion cdc snapshot TABLE --from KEY --to KEY`; \
     `pillion dead-letter show` prints the key. A snapshot does not repeat a delete";
 
-/// Insert dead letters into their outbox table again, optionally corrected, so that they are published
+/// Publish dead letters again, once each and optionally corrected
 #[derive(Debug, Args)]
-#[command(
-    group(ArgGroup::new("which").required(true).args(["places", "all"])),
-    after_help = "\
+#[command(after_help = "\
 Examples:
   pillion dead-letter replay 0:17 --config pillion.toml
   pillion dead-letter replay 0:17 --config pillion.toml --column 'payload={\"total\": 100}'
   pillion dead-letter replay --all --postgres URL --bootstrap H:9092 --dry-run
+  pillion dead-letter replay 0:3 --topic dlq.jobs --to jobs.retry
 
-Each row is inserted in its own transaction with its original id, and replaces a row with that id.
-It is published after newer events with the same key. The dead letter stays in its topic, and a
-row that is still invalid becomes a new dead letter. The role needs INSERT and DELETE."
-)]
+Repeating the command is safe, and completes an interrupted replay. An event arrives after newer
+ones with its key. If it fails again, it becomes a new dead letter.
+
+A connector's row is inserted into its outbox again, and replaces the row with its id, from which
+truncated columns are taken. The role needs SELECT, INSERT and DELETE.
+A share group's record is produced to its topic again. If other groups read that, --to is required.")]
 pub(super) struct Replay {
-    /// Positions, as `pillion dead-letter list` shows them
-    #[arg(value_name = "PARTITION:OFFSET")]
-    places: Vec<Place>,
-    /// Replay every dead letter of this connector
-    #[arg(long)]
-    all: bool,
+    /// Replace the key
+    #[arg(long, value_name = "TEXT")]
+    key: Option<String>,
+    /// Replace a row's payload or a record's value
+    #[arg(long, value_name = "TEXT")]
+    payload: Option<String>,
+    /// Produce a share group's record to this topic
+    #[arg(long, value_name = "TOPIC")]
+    to: Option<String>,
     /// Set a column before the insert, or set it to null if = is omitted; can be repeated
     #[arg(short = 'c', long = "column", value_name = "COLUMN[=VALUE]")]
     columns: Vec<String>,
-    /// Only report what would be inserted
+    /// Only report what would be written
     #[arg(long)]
     dry_run: bool,
     /// Print JSON
     #[arg(short = 'J', long)]
     json: bool,
     #[command(flatten)]
-    connectors: ConnectorsFlags,
+    letters: SelectionFlags,
 }
 
 impl Replay {
     pub(super) fn execute(self) -> Result<()> {
-        if self.connectors.all()?.iter().all(|one| one.config.capture.is_enabled()) {
-            bail!(TABLE_CHANGE);
-        }
-        let one = self.connectors.one_outbox()?;
-        process::run(Kind::Tool, async {
-            let config = &one.config;
-            let client = Cluster::of_connector(config).connect().await?;
-            let topic = &config.dead_letter_topic;
-            let groups = locate(&client, topic, &self.places).await?;
-            if let Some(missing) = self.places.iter().find(|place| !groups.iter().any(|group| group.contains(place))) {
-                bail!("there is no record at {missing} of {topic}");
+        let connector = self.letters.connector()?;
+        match (&self.letters.topic, &connector) {
+            (None, None) => {
+                bail!("name the connector with --config or --postgres, or a share group's letters with --topic")
             }
-            let own = if self.all { Some(outbox::letters_source(config).await?) } else { None };
-            let mut report = Report::new(self.json);
-            for group in &groups {
-                for one in read(&client, topic, group).await? {
-                    let (place, letter) = (one.place().to_string(), one.letter());
-                    if own.as_ref().zip(letter.as_ref()).is_some_and(|(own, letter)| letter.source != *own) {
-                        continue;
+            (None, Some(config)) if config.capture.is_enabled() => bail!(TABLE_CHANGE),
+            _ => process::run(Kind::Tool, self.replay_selected(connector.as_ref())),
+        }
+    }
+
+    async fn replay_selected(&self, connector: Option<&ConnectorConfig>) -> Result<()> {
+        let selection = self.letters.select(connector).await?;
+        let (client, topic) = (&selection.client, &selection.topic);
+        let mut resolver = match self.dry_run {
+            true => Resolver::dry_run(client, topic, held_bytes_max()).await?,
+            false => Resolver::open(client, topic, held_bytes_max()).await?,
+        };
+        let mut report = Report::new(self.json);
+        for group in &selection.groups {
+            for one in read(client, topic, group).await? {
+                if self.letters.all && (resolver.state(&one.record) != LetterState::Open || selection.is_foreign(&one))
+                {
+                    continue;
+                }
+                let place = one.place().to_string();
+                match self.replay(&mut resolver, connector, &one).await {
+                    Ok(done) => {
+                        let letter = Letter(&one.record);
+                        let what = letter.event_id().unwrap_or(letter.group().map_or("a row", |_| "a record"));
+                        let line = format!("{done} {what} of {} at {place}", letter.origin().unwrap_or(topic));
+                        report.done(&line, json!({ "place": place, "id": one.id(), "done": done }))?;
                     }
-                    match self.replay(config, &one, letter).await {
-                        Ok((done, what)) => {
-                            let document = json!({ "place": place, "id": one.id(), "done": done });
-                            report.done(&format!("{done} {what}"), document)?;
+                    Err(error) => {
+                        report.failed(json!({ "place": place }), format!("{place}: {}", causes::text(&error)));
+                        if matches!(error, LetterError::Cluster(_) | LetterError::Forbidden(_)) {
+                            return report.finish();
                         }
-                        Err(error) => report.failed(json!({ "place": place }), format!("{place}: {error:#}")),
                     }
                 }
             }
-            client.shutdown().await;
-            report.finish()
-        })
+        }
+        report.finish()
     }
 
-    /// What was done, and to what.
     async fn replay(
         &self,
-        config: &ConnectorConfig,
+        resolver: &mut Resolver<'_>,
+        connector: Option<&ConnectorConfig>,
         one: &Found,
-        letter: Option<DeadLetter>,
-    ) -> Result<(&'static str, String)> {
-        let mut letter = letter.context("the record is not a dead letter of the connector")?;
-        if letter.row.is_none() && letter.message.is_none() {
-            bail!(TABLE_CHANGE);
-        }
-        for column in &self.columns {
-            let (name, value) = column.split_once('=').map_or((&**column, None), |(name, value)| (name, Some(value)));
-            letter.mend(name, value)?;
-        }
-        let what = format!("{} of {} at {}", one.id().unwrap_or_else(|| "a row".to_owned()), letter.table, one.place());
-        if self.dry_run {
-            return Ok(("would write", what));
-        }
-        let replaced = outbox::write_back(config, &letter).await?;
-        Ok((if replaced { "replaced" } else { "wrote" }, what))
+    ) -> Result<&'static str, LetterError> {
+        let column = |column: &String| match column.split_once('=') {
+            Some((name, value)) => (name.to_owned(), Some(value.to_owned())),
+            None => (column.clone(), None),
+        };
+        let columns = self.columns.iter().map(column).collect();
+        let fix = Correction { topic: self.to.clone(), key: self.key.clone(), payload: self.payload.clone(), columns };
+        let outcome = match connector.filter(|_| Letter(&one.record).group().is_none()) {
+            Some(_) if one.letter().is_some_and(|letter| letter.row.is_none() && letter.message.is_none()) => {
+                return Err(LetterError::Refused(TABLE_CHANGE.into()));
+            }
+            Some(config) => resolver.replay_row(config, &one.record, &fix).await?,
+            None => resolver.replay_record(&one.record, &fix).await?,
+        };
+        Ok(match outcome {
+            Outcome::Wrote => "wrote",
+            Outcome::Replaced => "replaced",
+            Outcome::WouldWrite => "would write",
+            Outcome::AlreadyReplayed => "already replayed",
+        })
     }
 }

@@ -117,6 +117,7 @@ fn add_findings(document: &mut Value, findings: &Findings) {
         ("rows", json!(findings.rows())),
         ("delivered", json!(findings.delivered)),
         ("deadLettered", json!(findings.dead_lettered)),
+        ("dismissed", json!(findings.dismissed)),
         ("pending", json!(findings.pending)),
         ("missing", json!(findings.missing)),
         ("missingEvents", events(&findings.missing_events)),
@@ -138,7 +139,8 @@ fn write_findings(out: &mut impl Write, one: &Chosen, findings: &Findings) -> io
     writeln!(out, "connector {}: {} rows audited", one.name, findings.rows())?;
     writeln!(out, "  {} delivered", findings.delivered)?;
     if findings.dead_lettered > 0 {
-        writeln!(out, "  {} in the dead-letter topic", findings.dead_lettered)?;
+        let (all, dismissed) = (findings.dead_lettered, findings.dismissed);
+        writeln!(out, "  {all} in the dead-letter topic: {} open, {dismissed} dismissed", all - dismissed)?;
     }
     if findings.pending > 0 {
         writeln!(out, "  {} pending: the connector is not known to have reached them", findings.pending)?;

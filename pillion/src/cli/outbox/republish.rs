@@ -4,7 +4,9 @@ use std::io::Write;
 
 use anyhow::{Result, bail};
 use clap::Args;
-use pillion_cdc::outbox::{self, Plan, RepublishFrom, Republished};
+use pillion_cdc::internal::republish_row;
+use pillion_cdc::outbox::{self, Plan, RepublishError, RepublishFrom, Republished};
+use pillion_trace_context::causes;
 use serde_json::{Value, json};
 
 use crate::cli::cluster::Cluster;
@@ -18,8 +20,9 @@ Examples:
   pillion outbox republish --from 2026-01-31T12:00:00Z --postgres URL --bootstrap H:9092 --dry-run
   pillion outbox republish --from 4bf92f35-77b3-4da6-a3ce-929d0e0e4736 --config pillion.toml
   pillion outbox republish --from 16/B374D848 --config pillion.toml      (needs pg_walinspect)
+  pillion outbox republish --id 4bf92f35-77b3-4da6-a3ce-929d0e0e4736 --config pillion.toml
 
-Stop the connector first. The records are the same as the connector's. Consumers may get an event
+For --from, stop the connector first. The records are the same as its own. Consumers may get an event
 a second time, with the same id; an inbox table filters such duplicates.
 
 Rows are sent in commit order if the server knows it (--from LSN, or track_commit_timestamp).
@@ -29,8 +32,11 @@ pub(super) struct Republish {
     #[command(flatten)]
     connectors: ConnectorsFlags,
     /// Start position: an event id, a time, or a WAL position (LSN)
-    #[arg(long, value_name = "ID|TIME|LSN")]
-    from: RepublishFrom,
+    #[arg(long, value_name = "ID|TIME|LSN", required_unless_present = "id")]
+    from: Option<RepublishFrom>,
+    /// Publish only this event, after any newer ones with its key; the connector may keep running
+    #[arg(long, value_name = "ID", conflicts_with = "from")]
+    id: Option<String>,
     /// Only report what would be published
     #[arg(long)]
     dry_run: bool,
@@ -46,13 +52,14 @@ impl Republish {
             if !self.dry_run {
                 Cluster::of_connector(&one.config).connect().await?.shutdown().await;
             }
-            let plan = outbox::plan(&one.config, &self.from).await?;
+            let Some(from) = &self.from else { return self.publish_row(&one).await };
+            let plan = outbox::plan(&one.config, from).await?;
             if !self.json {
-                write_plan(&one, &self.from, &plan)?;
+                write_plan(&one, from, &plan)?;
             }
             let done = match self.dry_run {
                 true => Republished::default(),
-                false => outbox::republish(&one.config, &self.from).await?,
+                false => outbox::republish(&one.config, from).await?,
             };
             match self.json {
                 true => writeln!(std::io::stdout(), "{}", document(&plan, &done, self.dry_run))?,
@@ -63,6 +70,27 @@ impl Republish {
                 count => bail!("{count} rows were skipped"),
             }
         })
+    }
+
+    async fn publish_row(&self, one: &Chosen) -> Result<()> {
+        let id = self.id.as_deref().unwrap_or_default();
+        // The advice of these errors is for --from.
+        let topic = match republish_row(&one.config, id, self.dry_run).await {
+            Err(RepublishError::NoEvent { .. }) => {
+                bail!("event {id} is not in any outbox table; it may have been pruned")
+            }
+            Err(RepublishError::Row { source, .. }) => {
+                bail!("event {id} was not published: {}", causes::text(&*source))
+            }
+            Err(RepublishError::Publish { source, .. }) => return Err(source.into()),
+            published => published?,
+        };
+        let line = match (self.json, self.dry_run) {
+            (true, _) => json!({ "dryRun": self.dry_run, "id": id, "topic": topic }).to_string(),
+            (false, true) => format!("would publish {id} to {topic}"),
+            (false, false) => format!("published {id} to {topic}"),
+        };
+        Ok(writeln!(std::io::stdout(), "{line}")?)
     }
 }
 

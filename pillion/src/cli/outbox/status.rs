@@ -9,6 +9,7 @@ use pillion_cdc::outbox::{self, ClusterHealth, Health, PollingHealth, SlotHealth
 use serde_json::{Value, json};
 
 use crate::cli::connectors::{Chosen, ConnectorsFlags};
+use crate::cli::dead_letter::open_letters;
 use crate::cli::duration;
 use crate::cli::process::{self, Kind};
 use crate::cli::text::{row, size, without_library_terms, write_columns};
@@ -39,24 +40,27 @@ impl Status {
             for one in chosen {
                 let health = outbox::health(&one.config).await?;
                 let schedule = inspect_schedule(&one.config).await?;
-                asked.push((one, health, schedule));
+                let open = open_letters(&one.config, &health).await;
+                asked.push((one, health, schedule, open));
             }
             let mut stdout = std::io::stdout().lock();
             if self.json {
-                let documents: Value =
-                    asked.iter().map(|(one, health, schedule)| document(one, health, schedule.as_ref())).collect();
+                let documents: Value = asked
+                    .iter()
+                    .map(|(one, health, schedule, open)| document(one, health, schedule.as_ref(), *open))
+                    .collect();
                 writeln!(stdout, "{documents}")?;
             } else {
-                for (number, (one, health, schedule)) in asked.iter().enumerate() {
+                for (number, (one, health, schedule, open)) in asked.iter().enumerate() {
                     let blank = if number > 0 { "\n" } else { "" };
                     write!(stdout, "{blank}")?;
-                    let mut lines = lines(one, health);
+                    let mut lines = lines(one, health, *open);
                     lines.extend(schedule.iter().flat_map(schedule_lines));
                     write_columns(&mut stdout, &lines)?;
                 }
             }
             drop(stdout);
-            for (one, health, _) in &asked {
+            for (one, health, ..) in &asked {
                 match &health.slot {
                     None if health.polling.is_some() => {}
                     None => {
@@ -77,7 +81,7 @@ impl Status {
     }
 }
 
-fn lines(one: &Chosen, health: &Health) -> Vec<Vec<String>> {
+fn lines(one: &Chosen, health: &Health, open: Option<u64>) -> Vec<Vec<String>> {
     let mut lines = vec![row(["connector", &one.name, &one.config.postgres.to_string()])];
     if let Some(polling) = &health.polling {
         lines.extend(polling_lines(one, polling));
@@ -104,7 +108,11 @@ fn lines(one: &Chosen, health: &Health) -> Vec<Vec<String>> {
             lines.push(row([
                 "dead letters",
                 &dead_letters.to_string(),
-                &format!("on {}", one.config.dead_letter_topic),
+                &format!(
+                    "on {}{}",
+                    one.config.dead_letter_topic,
+                    open.map_or(String::new(), |n| format!(", {n} open"))
+                ),
             ]));
         }
         Err(reason) => lines.push(row(["broker", "unavailable", &without_library_terms(reason)])),
@@ -163,7 +171,7 @@ fn slot_lines(one: &Chosen, health: &Health, slot: &SlotHealth, lines: &mut Vec<
     lines.push(row(["retained WAL", &slot.retained_bytes.map_or("none".to_owned(), size), &limit]));
 }
 
-fn document(one: &Chosen, health: &Health, schedule: Option<&ScheduleStatus>) -> Value {
+fn document(one: &Chosen, health: &Health, schedule: Option<&ScheduleStatus>, open: Option<u64>) -> Value {
     let slot = health.slot.as_ref().map(|slot| {
         json!({
             "name": one.config.slot,
@@ -207,6 +215,7 @@ fn document(one: &Chosen, health: &Health, schedule: Option<&ScheduleStatus>) ->
         })),
         "schedule": schedule.map(schedule_document),
         "deadLetters": dead_letters,
+        "openDeadLetters": open,
         "clusterError": error,
     })
 }
