@@ -16,6 +16,7 @@ use serde::Deserialize;
 use thiserror::Error;
 
 use crate::capture::avro::{RegistryOptions, RegistryServer};
+use crate::config::ConnectorConfig;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// A response may repeat the schema, and a table can have 1,600 columns.
@@ -64,6 +65,7 @@ impl RegistryError {
 #[derive(Default, Deserialize)]
 struct Response {
     id: Option<u32>,
+    schema: Option<String>,
     error_code: Option<u32>,
     message: Option<String>,
 }
@@ -159,6 +161,42 @@ impl Registry {
             _ => Err(RegistryError::Refused { url, subject, reason }),
         }
     }
+}
+
+/// Whether a connector writes Avro, and a topic has its prefix or receives one of its tables.
+pub fn writes_avro_to(config: &ConnectorConfig, topic: &str) -> bool {
+    let has_prefix = topic.starts_with(&config.capture.join_topic(&[config.capture.topic_prefix(), ""]));
+    config.capture.uses_avro() && (has_prefix || config.status.tables().any(|table| table.topic == topic))
+}
+
+/// Reads a schema from a connector's registry. Its servers share `timeout`.
+///
+/// # Errors
+/// The last server's failure, without its address, because every reader of the topic may see it.
+pub async fn fetch_schema(
+    config: &ConnectorConfig,
+    id: u32,
+    timeout: Duration,
+    bytes_max: usize,
+) -> Result<String, String> {
+    let Registry { servers, tls, .. } = Registry::new(&config.capture.registry)
+        .map_err(|_| "the schema registry's CA certificates cannot be loaded")?;
+    let (timeout, mut reason) = (timeout / servers.len().max(1) as u32, String::new());
+    for server in servers {
+        let url = format!("{}/schemas/ids/{id}", server.url);
+        let sent = match server.credentials.and_then(|credentials| credentials.pair()) {
+            Some((user, password)) => {
+                http_client::get_as(&url, (&user, &password), tls.clone(), timeout, bytes_max).await
+            }
+            None => http_client::get_with_tls(&url, tls.clone(), timeout, bytes_max).await,
+        };
+        reason = match sent.map(|response| (serde_json::from_slice(response.body()), response.status())) {
+            Ok((Ok(Response { schema: Some(schema), .. }), _)) => return Ok(schema),
+            Ok((_, status)) => describe(status.as_u16(), None),
+            Err(error) => error.to_string(),
+        };
+    }
+    Err(format!("the schema registry did not return schema {id}: {reason}"))
 }
 
 /// The status and the beginning of the registry's message, on one line.

@@ -9,40 +9,42 @@ import { traceLink } from "./traces.js";
 
 const [TAIL_INTERVAL, DESCRIBE_INTERVAL] = [1_000, 5_000];
 
-const endings = {
-  end: "There are no more.",
-  tail: "To see older messages, start from the oldest, an offset or a time.",
-  limit: "There may be more.",
-  bound: "The search reached its time or size limit; there may be more.",
-};
+// The rows that "Load more" keeps.
+const ROWS_MAX = 1_000;
+
+const identity = (record) => `${record.partition}-${record.offset}-${record.timestampMs}`;
 
 export function messages(name, query, settings) {
   const fields = form(query);
   const status = h("span", { role: "status" });
-  const on = h("button", { type: "button", hidden: true }, "Next page");
+  const on = h("button", { type: "button", hidden: true }, "Load more");
   const recordLink = (text, record) => link(text, "topic", name, "message", String(record.partition), String(record.offset));
   const table = new Table([
     { title: "Timestamp", class: "nowrap optional", text: (record) => time(record.timestampMs) },
     { title: "Partition", class: "number optional", text: (record) => String(record.partition) },
     { title: "Offset", class: "number", node: (record) => recordLink(String(record.offset), record) },
-    { title: "Event type", class: "nowrap", node: (record) => (record.eventType ? tag(record.eventType, "event") : h("span", { class: "soft" }, "–")) },
-    { title: "Key", class: "clip narrow optional", text: (record) => short(record.key) },
-    { title: "Value", class: "clip", text: (record) => short(record.value) },
+    { title: "Event type", class: "nowrap", node: (record) => (record.change || record.eventType ? tag(record.change?.operation ?? record.eventType, "event") : h("span", { class: "soft" }, "–")) },
+    { title: "Key", class: "clip narrow", text: (record) => record.plainKey ?? short(record.key) },
+    { title: "Value", class: "clip", text: (record) => record.change?.summary ?? short(record.value) },
     { title: "Trace", class: "nowrap optional", node: (record) => traceLink(record.traceId, settings, 8) },
   ], {
-    key: (record) => `${record.partition}-${record.offset}-${record.timestampMs}`,
+    key: identity,
     label: "Messages",
     empty: "",
     details: (record) => h("div", { class: "columns" },
-      h("section", {}, show(record.value), record.value?.cut && h("p", { class: "more" }, recordLink(`Show the whole value (${bytes(record.value.bytes)})`, record))),
+      h("section", {}, changeFacts(record), show(record.value), record.value?.cut && h("p", { class: "more" }, recordLink(`Show the whole value (${bytes(record.value.bytes)})`, record))),
       h("section", {}, h("h3", {}, "Record"), recordFacts(record, settings), record.headers.length > 0 && [h("h3", {}, "Headers"), headerFacts(record)])),
   });
   const { element, describe } = topicPage(name, "messages", settings, fields.element, table.element, h("div", { class: "more" }, on, status));
   const view = { title: name, element, update, every: null };
   let [asked, next, running, describedAt, partitionCount] = [0, null, null, -Infinity, 0];
+  let [records, scanned, pages, wantsMore] = [[], 0, 0, false];
 
   async function update() {
-    const mine = ++asked;
+    // Returning to the browser's tab must not discard the pages that were loaded.
+    if (pages > 1 && !wantsMore) return;
+    const [mine, resume] = [++asked, wantsMore ? next : null];
+    wantsMore = false;
     const wanted = fields.values();
     setText(status, fields.live.checked ? status.textContent : "Searching…");
     view.every = fields.live.checked ? TAIL_INTERVAL : null;
@@ -54,27 +56,30 @@ export function messages(name, query, settings) {
       if (partitionCount !== topic.partitionCount) fields.offer(partitionCount = topic.partitionCount);
       describedAt = performance.now();
     }
-    const found = await fetchJson("api/messages", { topic: name, ...wanted }, signal);
+    const found = await fetchJson("api/messages", { topic: name, ...wanted, resume }, signal);
     if (mine !== asked) return;
-    const records = wanted.from ? found.records : found.records.reverse();
+    if (!resume) [records, scanned, pages] = [[], 0, 0];
+    const all = [...records, ...(wanted.from ? found.records : found.records.reverse())];
+    records = [...new Map(all.map((record) => [identity(record), record])).values()].slice(-ROWS_MAX);
+    [scanned, pages, next] = [scanned + found.scanned, pages + 1, found.resume];
     const isFiltered = wanted.key || wanted.value || wanted.header;
-    table.update(records, found.tooLarge.length ? "No other record can be shown." : isFiltered ? `No match in ${several(found.scanned, "message")}. ${endings[found.ended]}` : emptiness(wanted, name));
+    const rest = found.undecodedKeys ? `Avro keys were not compared: ${found.undecodedKeys}.` : next ? "There may be more." : "There are no more.";
+    table.update(records, found.tooLarge.length ? "No other record can be shown." : isFiltered ? `No match in ${several(scanned, "message")}. ${rest}` : emptiness(wanted, name));
     table.highlightsNewRows = fields.live.checked;
-    const ending = fields.live.checked ? "Live: new messages appear at the top." : found.tooLarge.length ? "" : endings[found.ended];
-    setText(status, records.length ? `Showing ${several(records.length, "message")}${isFiltered ? ` of ${count(found.scanned)} searched` : ""}. ${ending}` : "");
-    // One partition can be gone on in; of several each would have its own place.
-    next = wanted.partition !== "" && wanted.from && found.ended !== "end" ? found.next[0]?.[1] : null;
-    on.hidden = next == null;
+    const ending = fields.live.checked ? "Live: new messages appear at the top." : found.tooLarge.length ? "" : rest;
+    setText(status, records.length ? `Showing ${several(records.length, "message")}${isFiltered ? ` of ${count(scanned)} searched` : ""}. ${ending}` : "");
+    on.hidden = next == null || fields.live.checked;
   }
 
   function search() {
+    [pages, on.hidden] = [0, true];
     table.highlightsNewRows = false;
     history.replaceState(null, "", `#/topic/${encodeURIComponent(name)}/messages${fields.query()}`);
     refresh();
   }
   fields.element.addEventListener("submit", (event) => { event.preventDefault(); search(); });
   fields.element.addEventListener("change", search);
-  on.addEventListener("click", () => { fields.goOn(next); search(); });
+  on.addEventListener("click", () => { wantsMore = true; refresh(); });
   return view;
 }
 
@@ -93,7 +98,10 @@ function form(query) {
   const offset = h("input", { name: "offset", type: "number", min: "0", value: query.get("offset") ?? "0" });
   const at = h("input", { name: "at", type: "datetime-local", step: "1", value: query.get("at") ?? "" });
   const limit = h("select", { name: "limit" }, ["20", "50", "100", "200"].map((value) => option(value, value)));
-  const key = text("key", "Contains…");
+  const key = text("key", "");
+  const exact = h("select", { name: "exact" }, option("true", "Exact"), option("", "Contains"));
+  // As in the API, a link with a key but without `exact` searches for a part of it.
+  if (query.get("key") && !query.has("exact")) exact.value = "";
   const value = h("input", { name: "value", type: "search", value: query.get("value") ?? "", placeholder: "Contains…", autocomplete: "off" });
   const header = text("header", "name or name=value");
   const live = h("input", { name: "live", type: "checkbox" });
@@ -101,7 +109,7 @@ function form(query) {
   [partition.value, from.value, limit.value] = [query.get("partition") ?? "", query.get("from") ?? "", query.get("limit") ?? "50"];
   const [offsetField, atField] = [field("Offset", offset), field("Time", at)];
   const element = h("form", { class: "bar" }, field("Start from", from), offsetField, atField, field("Partition", partition), field("Limit", limit),
-    field("Key", key, "grow"), field("Value", value, "grow"), field("Header", header, "grow"),
+    field("Key", key, "grow"), field("Key match", exact), field("Value", value, "grow"), field("Header", header, "grow"),
     h("button", {}, "Search"), h("label", { class: "check" }, live, "Live tail"));
   const arrange = () => {
     offsetField.hidden = from.value !== "offset";
@@ -122,9 +130,9 @@ function form(query) {
       partition.replaceChildren(option("", "All"), ...Array.from({ length: Math.min(partitions, 1_000) }, (_, number) => option(String(number), String(number))));
       partition.value = chosen;
     },
-    goOn: (at) => { from.value = "offset"; offset.value = String(at); arrange(); },
     values: () => ({
       partition: partition.value, from: from.value, limit: limit.value, key: key.value, value: value.value, header: header.value,
+      exact: key.value && exact.value,
       offset: from.value === "offset" ? offset.value : "",
       time: from.value === "time" ? String(new Date(at.value).getTime() || 0) : "",
     }),
@@ -132,6 +140,7 @@ function form(query) {
       const pairs = Object.entries(said).filter(([name, input]) => input.value !== "" && !(name === "limit" && input.value === "50")
         && !(name === "offset" && from.value !== "offset") && !(name === "at" && from.value !== "time"));
       const search = new URLSearchParams(pairs.map(([name, input]) => [name, input.value]));
+      if (key.value && exact.value) search.set("exact", "true");
       if (live.checked) search.set("live", "1");
       return search.size ? `?${search}` : "";
     },
@@ -139,12 +148,18 @@ function form(query) {
 }
 
 const recordFacts = (record, settings) => facts([
-  ["Key", h("code", {}, short(record.key))],
+  ["Key", h("span", {}, h("code", {}, short(record.key)), " ", record.plainKey && link("Timeline", "timeline", record.plainKey))],
   ["Position", `Partition ${record.partition}, offset ${record.offset}`],
   ["Timestamp", `${time(record.timestampMs)} (${record.timestampMs})`],
   ["Value size", record.value == null ? "null (a tombstone in a compacted topic)" : bytes(record.value.bytes)],
   ["Trace", traceLink(record.traceId, settings)],
 ]);
+
+const changeFacts = ({ change }) => (change ? h("div", { class: "change" }, facts([
+  ["Operation", tag(change.operation, "event")],
+  ...change.columns.map(({ name, before, after }) => [name, h("code", {}, [before, after].filter(Boolean).join(" → "))]),
+  ["…", change.omitted ? several(change.omitted, "more column") : null],
+])) : "");
 
 const headerFacts = (record) => facts(record.headers.map((header) => [header.name, h("code", {}, short(header.value))]));
 
@@ -160,7 +175,7 @@ export function message(name, partition, offset, settings) {
     content.replaceChildren(
       h("div", { class: "columns" }, card("Record", recordFacts(record, settings)),
         card("Headers", record.headers.length ? headerFacts(record) : h("p", { class: "soft" }, "The record has no headers."))),
-      h("h2", {}, record.value?.cut ? "Value (truncated)" : "Value"), show(record.value), h("h2", {}, "Key"), show(record.key));
+      h("h2", {}, record.value?.cut ? "Value (truncated)" : "Value"), changeFacts(record), show(record.value), h("h2", {}, "Key"), show(record.key));
   }
   return { title: `${name} ${partition}:${offset}`, element, update, every: null };
 }

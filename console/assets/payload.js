@@ -9,7 +9,8 @@ const DEPTH_MAX = 32;
 // One line of it.
 export function short(payload) {
   if (payload == null) return "null";
-  if (payload.text != null) return payload.text.replaceAll(/\s+/g, " ").slice(0, 300);
+  const text = payload.decoded ?? payload.text;
+  if (text != null) return text.replaceAll(/\s+/g, " ").slice(0, 300);
   return `0x${payload.hex.slice(0, 96)}`;
 }
 
@@ -18,6 +19,7 @@ export function show(payload) {
   if (payload == null) return h("p", { class: "empty" }, "null");
   if (payload.bytes === 0) return h("p", { class: "empty" }, "Empty (0 bytes)");
   const ways = [
+    ...(payload.decoded == null ? [] : [["Decoded", () => (isJson(payload.decoded) ? coloured(indented(payload.decoded)) : [payload.decoded])]]),
     ...(payload.text != null && !payload.cut && isJson(payload.text) ? [["JSON", () => coloured(indented(payload.text))]] : []),
     ...(payload.text == null ? [] : [["Text", () => [payload.text]]]),
     ["Hex", () => [dump(payload)]],
@@ -30,8 +32,8 @@ export function show(payload) {
     block.replaceChildren(...content());
   }
   choose(buttons[0], ways[0][1]);
-  const id = schemaId(payload);
-  const note = id != null && h("p", { class: "more" }, `This looks like Avro or another schema registry format, with schema id ${id}. Decode it with a consumer that uses the registry.`);
+  const id = payload.decoded == null ? schemaId(payload) : null;
+  const note = id != null && h("p", { class: "more" }, `This looks like Avro or another schema registry format, with schema id ${id}. It was not decoded: ${payload.undecoded}.`);
   return h("div", {}, h("div", { class: "tabs small" }, buttons, navigator.clipboard && copy), block, note);
 }
 

@@ -50,7 +50,7 @@ macro_rules! script {
     };
 }
 
-static ASSETS: [Asset; 28] = [
+static ASSETS: [Asset; 29] = [
     asset!("icon.svg", "image/svg+xml"),
     script!("access.js"),
     script!("app.js"),
@@ -75,6 +75,7 @@ static ASSETS: [Asset; 28] = [
     script!("settings.js"),
     script!("sharegroup.js"),
     script!("subscriptions.js"),
+    script!("timeline.js"),
     script!("topic.js"),
     script!("topics.js"),
     script!("traces.js"),

@@ -100,6 +100,12 @@ fn for_requests(pool: Option<usize>) -> usize {
 pub(crate) struct Reservation(Arc<Held>);
 
 impl Reservation {
+    /// Memory for a command that runs a request's code without a console.
+    pub(crate) fn standalone(bytes: usize) -> Self {
+        let memory = Arc::new(Memory { pool: Some(bytes), free: AtomicUsize::new(0), released: Notify::new() });
+        Self(Arc::new(Held { memory, bytes: AtomicUsize::new(bytes) }))
+    }
+
     /// Its size in bytes.
     pub(crate) fn bytes(&self) -> usize {
         self.0.bytes.load(Ordering::Acquire)

@@ -40,6 +40,7 @@ mod spellings;
 mod status;
 mod subscription;
 mod text;
+mod timeline;
 mod topic;
 mod usage_error;
 mod user;
@@ -106,6 +107,7 @@ enum Command {
     Group(group::Arguments),
     Produce(produce::Arguments),
     Consume(consume::Arguments),
+    Timeline(timeline::Arguments),
     Security(security_init::Arguments),
     #[command(alias = "users")]
     User(user::Arguments),
@@ -179,6 +181,7 @@ impl CommandLine {
             Command::Group(arguments) => arguments.execute(),
             Command::Produce(arguments) => arguments.execute(),
             Command::Consume(arguments) => arguments.execute(),
+            Command::Timeline(arguments) => arguments.execute(),
             Command::Security(arguments) => arguments.execute(),
             Command::User(arguments) => arguments.execute(),
             Command::Acl(arguments) => arguments.execute(),

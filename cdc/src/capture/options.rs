@@ -318,7 +318,7 @@ impl CaptureOptions {
         }
     }
 
-    fn join_topic(&self, parts: &[&str]) -> String {
+    pub(crate) fn join_topic(&self, parts: &[&str]) -> String {
         sanitized_topic(&parts.join(&self.topics.delimiter))
     }
 

@@ -26,6 +26,10 @@ impl ApiError {
         Self { status, reason: reason.into(), leader_host: None }
     }
 
+    pub(super) fn into_reason(self) -> String {
+        self.reason
+    }
+
     /// A request that only the leader's console can serve.
     pub(super) fn of_follower(set: &ReplicaSetStatus) -> Self {
         let fix = set

@@ -3,6 +3,10 @@
 use memchr::memmem;
 use pillion_client::batches::{Field, FieldChunk};
 
+use super::change::plain_key;
+use super::decoder::Decoder;
+use super::payload::{Origin, Preview};
+
 /// The texts that a record's key, value and headers must contain. An empty text matches everything.
 #[derive(Debug, Default)]
 pub(super) struct Filter {
@@ -13,6 +17,55 @@ pub(super) struct Filter {
     /// Whether the current header's name equals `header_name` so far.
     is_header_wanted: bool,
     has_header: bool,
+    subject: Option<Subject>,
+    seen: Seen,
+}
+
+/// An exact condition, which is checked on a record's preview.
+#[derive(Debug)]
+pub(super) enum Subject {
+    /// A key in its plain form.
+    Key(String),
+    /// Such a key, or an event id or a trace id.
+    Any { key: String, id: String },
+    /// The share groups' dead letters of these records, which are sorted.
+    LettersOf(Vec<Origin>),
+}
+
+/// Facts about the records that did not match a [`Subject`].
+#[derive(Debug, Default)]
+pub(super) struct Seen {
+    pub(super) has_letters: bool,
+    /// The reason why an Avro key could not be compared.
+    pub(super) undecoded_key: Option<String>,
+}
+
+impl Subject {
+    pub(super) fn key(text: &str) -> Self {
+        Self::Key(plain_key(text).into())
+    }
+
+    pub(super) fn any(text: &str) -> Self {
+        Self::Any { key: plain_key(text).into(), id: text.into() }
+    }
+
+    pub(super) fn letters_of(mut origins: Vec<Origin>) -> Self {
+        origins.sort_unstable();
+        Self::LettersOf(origins)
+    }
+
+    fn matches(&self, record: &Preview) -> bool {
+        match self {
+            Self::Key(key) => record.has_key(key),
+            Self::Any { key, id } => {
+                // A UUID or a trace id may be typed in capitals.
+                let is_id = |own: &str| own == id || id.len() >= 32 && own.eq_ignore_ascii_case(id);
+                let is_in_trace = id.len() == 32 && record.trace_id().as_deref().is_some_and(is_id);
+                is_in_trace || record.has_key(key) || record.event_id().is_some_and(is_id)
+            }
+            Self::LettersOf(origins) => record.origin().is_some_and(|origin| origins.binary_search(&origin).is_ok()),
+        }
+    }
 }
 
 impl Filter {
@@ -20,7 +73,28 @@ impl Filter {
     pub(super) fn new(key: &str, value: &str, header: &str) -> Self {
         let (name, text) = header.split_once('=').unwrap_or((header, ""));
         let (key, value, header_value) = (Needle::new(key), Needle::new(value), Needle::new(text));
-        Self { key, value, header_name: name.into(), header_value, is_header_wanted: false, has_header: false }
+        Self { key, value, header_name: name.into(), header_value, ..Self::default() }
+    }
+
+    pub(super) fn about(self, subject: Subject) -> Self {
+        Self { subject: Some(subject), ..self }
+    }
+
+    /// Whether a record that has the texts also has the subject. If so, it is decoded. It blocks.
+    pub(super) fn confirm(&mut self, record: &mut Preview, decoder: &mut Decoder) -> bool {
+        record.decode_key(decoder);
+        let is_match = self.subject.as_ref().is_none_or(|subject| subject.matches(record));
+        if is_match {
+            record.decode_value(decoder);
+        } else {
+            self.seen.has_letters |= record.origin().is_some();
+            self.seen.undecoded_key = self.seen.undecoded_key.take().or_else(|| record.key_error().cloned());
+        }
+        is_match
+    }
+
+    pub(super) fn take_seen(&mut self) -> Seen {
+        std::mem::take(&mut self.seen)
     }
 
     pub(super) fn push(&mut self, chunk: &FieldChunk<'_>) {

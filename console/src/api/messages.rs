@@ -17,8 +17,9 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::Api;
+use super::decoder::Decoder;
 use super::error::ApiError;
-use super::filter::Filter;
+use super::filter::{Filter, Subject};
 use super::payload::{self, Preview};
 use super::scan::{Scanner, Walked, response_bytes, response_bytes_max};
 use super::search::{Range, Search};
@@ -31,6 +32,8 @@ const LIMIT_MAX: usize = 200;
 const SEARCH_MAX: Duration = Duration::from_secs(5);
 /// Records at the ends of all partitions together that a search backwards looks at.
 const TAIL_MAX: i64 = 10_000;
+/// The same for an exact or a resumed search.
+const LONG_TAIL_MAX: i64 = 90_000;
 /// Partitions read at once.
 const PARTITIONS_MAX: usize = 200;
 
@@ -50,6 +53,11 @@ pub(super) struct Asked {
     /// Text that the key holds.
     #[serde(default)]
     key: String,
+    /// Whether `key` is the whole key, in any spelling that a timeline takes.
+    #[serde(default)]
+    exact: bool,
+    /// The `resume` of the previous response, to continue that search.
+    resume: Option<String>,
     /// Text that the value holds.
     #[serde(default)]
     value: String,
@@ -86,8 +94,13 @@ pub(super) async fn browse(
     let client = api.cluster.for_topic(&asked.topic).await?;
     let limit = asked.limit.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
     let ranges = ranges(&client, &asked, limit).await?;
-    let filter = Filter::new(&asked.key, &asked.value, &asked.header);
-    let mut search = Search::new(scanner(filter, payload::IN_LIST, &memory), ranges, limit, asked.from == From::Latest);
+    let filter = match asked.exact && !asked.key.is_empty() {
+        true => Filter::new("", &asked.value, &asked.header).about(Subject::key(&asked.key)),
+        false => Filter::new(&asked.key, &asked.value, &asked.header),
+    };
+    let scanner = scanner(&api, &asked.topic, filter, payload::IN_LIST, &memory);
+    let mut search = Search::new(scanner, ranges, limit, asked.from == From::Latest);
+    search.set_resumed(asked.resume.is_some());
     let reader = client.batch_reader(response_bytes_max(memory.bytes()));
     loop {
         let positions = search.positions();
@@ -118,7 +131,7 @@ pub(super) async fn read(
     field_bytes_max: usize,
 ) -> Result<(RecordSummary, Preview), ApiError> {
     let reader = api.cluster.for_topic(topic).await?.batch_reader(response_bytes_max(memory.bytes()));
-    let scanner = scanner(Filter::default(), field_bytes_max, memory);
+    let scanner = scanner(api, topic, Filter::default(), field_bytes_max, memory);
     let offset = position.1;
     while Instant::now() < scanner.deadline {
         let response = match reader.fetch(topic, &[position]).await {
@@ -168,8 +181,11 @@ fn too_slow() -> ApiError {
     ApiError::new(StatusCode::GATEWAY_TIMEOUT, "the record could not be read in time; use `pillion consume`")
 }
 
-fn scanner(filter: Filter, field_bytes_max: usize, memory: &Reservation) -> Scanner {
-    Scanner { filter, field_bytes_max, memory: memory.bytes(), deadline: Instant::now() + SEARCH_MAX }
+fn scanner(api: &Api, topic: &str, filter: Filter, field_bytes_max: usize, memory: &Reservation) -> Scanner {
+    let mut decoder =
+        Decoder::new(api.watched.connectors().into_iter().map(|one| one.config).collect(), memory.bytes());
+    decoder.select(topic);
+    Scanner { filter, decoder, field_bytes_max, memory: memory.bytes(), deadline: Instant::now() + SEARCH_MAX }
 }
 
 /// From where to where each partition is read.
@@ -197,22 +213,38 @@ async fn ranges(client: &Client, asked: &Asked, limit: usize) -> Result<Vec<Rang
     let offset_in = |listed: &[ListedOffset], partition: i32| {
         listed.iter().find(|one| one.partition == partition).and_then(|one| one.offset)
     };
-    let tail = if is_filtered(asked) { TAIL_MAX / wanted as i64 } else { limit as i64 }.max(1);
+    let resumed = asked.resume.as_deref().map(parse_resume).transpose()?;
+    let tail_max = if asked.exact || resumed.is_some() { LONG_TAIL_MAX } else { TAIL_MAX };
+    let wanted = resumed.as_ref().map_or(wanted, |resumed| resumed.len().min(wanted));
+    let tail = if is_filtered(asked) { tail_max / wanted as i64 } else { limit as i64 }.max(1);
     let range = |end: &ListedOffset| {
         let partition = end.partition;
-        let end = end.offset.unwrap_or(0);
+        let resumed = match &resumed {
+            Some(all) => Some(all.iter().find(|(own, _)| *own == partition)?.1),
+            None => None,
+        };
+        let end = end.offset.unwrap_or(0).min(resumed.filter(|_| asked.from == From::Latest).unwrap_or(i64::MAX));
         let first = offset_in(&starts, partition).unwrap_or(0);
         let start = match asked.from {
             From::Latest => end - tail.min(limit.div_ceil(wanted) as i64),
-            From::Earliest => first,
-            From::Offset => asked.offset.unwrap_or(0),
-            From::Time => offset_in(&timed, partition).unwrap_or(end),
+            From::Earliest => resumed.unwrap_or(first),
+            From::Offset => resumed.or(asked.offset).unwrap_or(0),
+            From::Time => resumed.or(offset_in(&timed, partition)).unwrap_or(end),
         }
         .max(first);
         let quota = if asked.from == From::Latest { tail } else { 0 };
         (start < end).then(|| Range::new(partition, first, quota, start..end))
     };
     Ok(ends.iter().filter(|end| is_wanted(end.partition)).filter_map(range).collect())
+}
+
+fn parse_resume(text: &str) -> Result<Vec<(i32, i64)>, ApiError> {
+    let position = |text: &str| {
+        let (partition, offset) = text.split_once(':')?;
+        Some((partition.parse().ok()?, offset.parse().ok().filter(|offset| *offset >= 0)?))
+    };
+    let positions: Option<_> = text.split(',').map(position).collect();
+    positions.ok_or_else(|| ApiError::bad("resume is invalid; pass the value of the previous response"))
 }
 
 fn is_filtered(asked: &Asked) -> bool {

@@ -1,9 +1,14 @@
 //! Records as JSON: bytes that are text as text, others in hexadecimal, and no more of either than was asked for.
 
+use std::borrow::Cow;
 use std::fmt::Write as _;
 
+use pillion_client::Header;
 use pillion_client::batches::{Field, FieldChunk, RecordSummary};
 use serde_json::{Value, json};
+
+use super::change::{Change, plain_key, shortened, split_schema};
+use super::decoder::Decoder;
 
 /// Bytes of a key, a value or a header shown in a list.
 pub(super) const IN_LIST: usize = 2 * 1024;
@@ -12,20 +17,56 @@ pub(super) const ALONE: usize = 1024 * 1024;
 /// Headers shown of a record.
 const HEADERS_MAX: usize = 100;
 /// The headers that name a record's event type: the connector's default, Debezium's usual alias, and CloudEvents'.
-const EVENT_TYPE_HEADERS: [&[u8]; 3] = [b"type", b"eventType", b"ce_type"];
+const EVENT_TYPE_HEADERS: [&str; 3] = ["type", "eventType", "ce_type"];
 const EVENT_TYPE_BYTES_MAX: usize = 255;
+
+/// A record's topic, partition and offset.
+pub(super) type Origin = (String, i32, i64);
 
 /// The beginning of a field, and the length of all of it.
 #[derive(Debug, Default)]
 struct Prefix {
     bytes: Vec<u8>,
     length: usize,
+    /// An Avro field as JSON, or the reason why it is not.
+    avro: Option<Result<String, String>>,
+}
+
+impl Prefix {
+    fn whole(&self) -> Option<&[u8]> {
+        Some(&self.bytes[..]).filter(|bytes| bytes.len() == self.length)
+    }
+
+    fn whole_text(&self) -> Option<&str> {
+        self.avro.as_ref().map_or_else(|| text(self.whole()?, false), |json| json.as_deref().ok())
+    }
+
+    /// The JSON of an Avro field, or of one with Connect's schema without that.
+    fn decoded(&self) -> Option<&str> {
+        if self.avro.is_some() { self.whole_text() } else { Some(split_schema(self.whole_text()?)?.1) }
+    }
+
+    fn decode(&mut self, decoder: &mut Decoder) {
+        self.avro = decoder.decode(&self.bytes);
+    }
+
+    fn to_json(&self, bytes_max: usize, decoded_max: usize) -> Value {
+        let mut field = bytes(&self.bytes[..self.bytes.len().min(bytes_max)], self.length, bytes_max);
+        if let Some(Err(reason)) = &self.avro {
+            field["undecoded"] = reason.as_str().into();
+        } else if let Some(json) = self.decoded() {
+            field["decoded"] = shortened(json, decoded_max).into();
+        }
+        field
+    }
 }
 
 /// The part of a record that is shown, copied while the record streams past.
 #[derive(Debug)]
 pub(super) struct Preview {
     field_bytes_max: usize,
+    /// The largest key or value that is kept whole in order to decode it, even if less is shown.
+    decodable_max: usize,
     /// Bytes that may still be kept of the key, of the value, and of all headers together.
     room: [usize; 3],
     key: Option<Prefix>,
@@ -35,15 +76,17 @@ pub(super) struct Preview {
 }
 
 impl Preview {
-    /// Keeps at most `field_bytes_max` of each field, and [`Preview::bytes_max`] of `memory` in all.
+    /// Shows at most `field_bytes_max` of each field, and keeps [`Preview::bytes_max`] of `memory` in all.
     pub(super) fn new(field_bytes_max: usize, memory: usize) -> Self {
         let room = [memory / 64, memory / 4, memory / 64];
-        Self { field_bytes_max, room, key: None, value: None, headers: Vec::new(), header_count: 0 }
+        let decodable_max = (memory / 32).min(ALONE);
+        Self { field_bytes_max, decodable_max, room, key: None, value: None, headers: Vec::new(), header_count: 0 }
     }
 
     /// The most bytes that it can still come to hold.
     pub(super) fn bytes_max(&self) -> usize {
-        self.room[0].min(self.field_bytes_max) + self.room[1].min(self.field_bytes_max) + self.room[2]
+        let kept = self.field_bytes_max.max(self.decodable_max);
+        self.room[0].min(kept) + self.room[1].min(kept) + self.room[2]
     }
 
     pub(super) fn push(&mut self, chunk: &FieldChunk<'_>) {
@@ -60,32 +103,95 @@ impl Preview {
             (Field::HeaderValue, Some((_, value))) => (value.get_or_insert_default(), header_room),
             _ => return,
         };
-        let kept = chunk.bytes.len().min(*room).min(self.field_bytes_max - prefix.bytes.len());
+        let is_decodable = matches!(chunk.field, Field::Key | Field::Value) && chunk.length <= self.decodable_max;
+        let wanted = if is_decodable { chunk.length } else { self.field_bytes_max };
+        let kept = chunk.bytes.len().min(*room).min(wanted - prefix.bytes.len());
         prefix.bytes.extend_from_slice(&chunk.bytes[..kept]);
         prefix.length = chunk.length;
         *room -= kept;
     }
 
-    /// The value, which is empty for a tombstone; `None` if it was truncated.
-    pub(super) fn into_whole_value(self) -> Option<Vec<u8>> {
-        let value = self.value.unwrap_or_default();
-        (value.bytes.len() == value.length).then_some(value.bytes)
+    pub(super) fn decode_key(&mut self, decoder: &mut Decoder) {
+        self.key.iter_mut().for_each(|key| key.decode(decoder));
+    }
+
+    pub(super) fn decode_value(&mut self, decoder: &mut Decoder) {
+        self.value.iter_mut().for_each(|value| value.decode(decoder));
+    }
+
+    pub(super) fn key_error(&self) -> Option<&String> {
+        self.key.as_ref()?.avro.as_ref()?.as_ref().err()
+    }
+
+    /// The key as a person types it. A binary one is in hexadecimal.
+    pub(super) fn plain_key(&self) -> Option<Cow<'_, str>> {
+        let key = self.key.as_ref()?;
+        key.whole_text().map(plain_key).or_else(|| Some(format!("0x{}", hex(key.whole()?)).into()))
+    }
+
+    /// A number also matches the bytes of Kafka's `IntegerSerializer` and `LongSerializer`.
+    pub(super) fn has_key(&self, plain: &str) -> bool {
+        let number = self.key.as_ref().filter(|key| key.whole_text().is_none()).and_then(|key| {
+            let long = key.whole()?.try_into().map(i64::from_be_bytes).ok();
+            long.or(key.whole()?.try_into().map(|bytes| i32::from_be_bytes(bytes).into()).ok())
+        });
+        self.plain_key().is_some_and(|own| own == plain) || number.is_some_and(|number| plain.parse() == Ok(number))
+    }
+
+    /// The kept part of the value, decoded if possible.
+    pub(super) fn value_text(&self) -> Cow<'_, str> {
+        let Some(value) = &self.value else { return "null".into() };
+        match (value.decoded().or_else(|| text(&value.bytes, true)), &value.avro) {
+            (Some(text), _) => text.into(),
+            (None, Some(Err(reason))) => format!("{} bytes, not decoded: {reason}", value.length).into(),
+            (None, _) => format!("{} bytes of binary data", value.length).into(),
+        }
+    }
+
+    pub(super) fn change(&self) -> Option<Change> {
+        Change::parse(self.value.as_ref()?.whole_text()?, self.field_bytes_max)
+    }
+
+    /// The kept part of the first header with this name, if it is text.
+    pub(super) fn header(&self, name: &str) -> Option<&str> {
+        let value = self.headers.iter().find(|(own, _)| own.whole() == Some(name.as_bytes()))?.1.as_ref()?;
+        text(&value.bytes, value.whole().is_none())
+    }
+
+    pub(super) fn whole_headers(&self) -> Vec<Header> {
+        let header = |(name, value): &(Prefix, Option<Prefix>)| {
+            Some(Header {
+                key: name.whole_text()?.to_owned().into(),
+                value: Some(value.as_ref()?.whole()?.to_vec().into()),
+            })
+        };
+        self.headers.iter().filter_map(header).collect()
+    }
+
+    pub(super) fn event_id(&self) -> Option<&str> {
+        self.header("id").or_else(|| self.header("ce_id"))
+    }
+
+    pub(super) fn event_type(&self) -> Option<&str> {
+        let whole = EVENT_TYPE_HEADERS.iter().find_map(|name| self.header(name))?.as_bytes();
+        text(&whole[..whole.len().min(EVENT_TYPE_BYTES_MAX)], true)
+    }
+
+    pub(super) fn trace_id(&self) -> Option<String> {
+        let mut traceparents = self.headers.iter().filter(|(name, _)| name.whole() == Some(b"traceparent"));
+        traceparents.find_map(|(_, value)| trace_id(&value.as_ref()?.bytes))
+    }
+
+    /// The original record of a share group's dead letter.
+    pub(super) fn origin(&self) -> Option<Origin> {
+        let partition = self.header("__dlq.errors.partition")?.parse().ok()?;
+        Some((self.header("__dlq.errors.topic")?.into(), partition, self.header("__dlq.errors.offset")?.parse().ok()?))
     }
 
     pub(super) fn into_json(self, partition: i32, summary: &RecordSummary) -> Value {
-        let field = |prefix: Option<Prefix>| {
-            prefix.map_or(Value::Null, |prefix| bytes(&prefix.bytes, prefix.length, self.field_bytes_max))
-        };
-        let traceparents =
-            self.headers.iter().filter(|(name, _)| name.bytes == b"traceparent" && name.length == name.bytes.len());
-        let trace = traceparents.filter_map(|(_, value)| value.as_ref()).find_map(|value| trace_id(&value.bytes));
-        let event_type = EVENT_TYPE_HEADERS.iter().find_map(|wanted| {
-            let (_, value) =
-                self.headers.iter().find(|(name, _)| name.bytes == *wanted && name.length == wanted.len())?;
-            let value = value.as_ref()?;
-            let shown = &value.bytes[..value.bytes.len().min(EVENT_TYPE_BYTES_MAX)];
-            text(shown, value.length > shown.len())
-        });
+        let decoded_max = self.field_bytes_max.min(self.decodable_max);
+        let field =
+            |prefix: Option<Prefix>| prefix.map_or(Value::Null, |it| it.to_json(self.field_bytes_max, decoded_max));
         let header = |(name, value): (Prefix, Option<Prefix>)| {
             let ellipsis = if name.length > name.bytes.len() { "…" } else { "" };
             json!({ "name": String::from_utf8_lossy(&name.bytes) + ellipsis, "value": field(value) })
@@ -95,8 +201,10 @@ impl Preview {
             "offset": summary.offset,
             "timestampMs": summary.timestamp,
             "headerCount": summary.header_count,
-            "traceId": trace,
-            "eventType": event_type,
+            "traceId": self.trace_id(),
+            "eventType": self.event_type(),
+            "plainKey": self.plain_key().filter(|key| key.len() <= IN_LIST / 2),
+            "change": self.change(),
         });
         // `json!` would copy these.
         record["key"] = field(self.key);

@@ -10,6 +10,7 @@ use pillion_client::batches::{
     BatchHeader, PartitionBatches, RecordStream, RecordSummary, RecordsError, StreamError, StreamLimits,
 };
 
+use super::decoder::Decoder;
 use super::error::{ApiError, with_causes};
 use super::filter::Filter;
 use super::payload::Preview;
@@ -42,6 +43,7 @@ pub(super) enum Walked {
 #[derive(Debug)]
 pub(super) struct Scanner {
     pub(super) filter: Filter,
+    pub(super) decoder: Decoder,
     pub(super) field_bytes_max: usize,
     /// The request's reservation.
     pub(super) memory: usize,
@@ -82,6 +84,7 @@ impl Scanner {
                 let Some(record) = record? else { return Ok(Walked::Whole) };
                 if record.offset >= from {
                     offset = record.offset.saturating_add(1);
+                    let is_match = is_match && self.filter.confirm(&mut preview, &mut self.decoder);
                     if visit(&record, is_match.then_some(preview)).is_break() {
                         break;
                     }

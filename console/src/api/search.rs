@@ -89,6 +89,11 @@ struct Results {
     keeps_newest: bool,
     /// The newest match that is not kept. Older ones are not kept either, so that the results have no gaps.
     dropped: Option<RecordKey>,
+    /// By partition, the highest offset of a match that is not kept.
+    dropped_offsets: BTreeMap<i32, i64>,
+    /// Whether a partition's lowest offset is dropped first, whatever its timestamp. Otherwise a record with an early
+    /// timestamp could be dropped from every page, and the search would never get past it.
+    is_resumed: bool,
     /// Whether `bytes_max` rather than `limit` has left out a record.
     is_out_of_memory: bool,
     scanned: usize,
@@ -98,8 +103,10 @@ struct Results {
 impl Results {
     /// Adds a match; breaks if it is left for the next search.
     fn add(&mut self, key: RecordKey, record: &RecordSummary, preview: Preview) -> ControlFlow<()> {
-        if self.keeps_newest && !self.would_keep(key) {
-            self.dropped = self.dropped.max(Some(key));
+        let is_wanted =
+            if self.is_resumed { Some(&key.2) > self.dropped_offsets.get(&key.1) } else { self.would_keep(key) };
+        if self.keeps_newest && !is_wanted {
+            self.note_dropped(key);
             return ControlFlow::Continue(());
         }
         let json = preview.into_json(key.1, record).to_string().into_boxed_str();
@@ -111,10 +118,21 @@ impl Results {
         self.records.insert(key, json);
         while self.records.len() > self.limit || (self.records.len() > 1 && self.bytes > self.bytes_max) {
             self.is_out_of_memory = self.records.len() <= self.limit;
-            let Some((oldest, json)) = self.records.pop_first() else { break };
-            (self.bytes, self.dropped) = (self.bytes - json.len(), self.dropped.max(Some(oldest)));
+            let Some(mut oldest) = self.records.keys().next().copied() else { break };
+            if self.is_resumed {
+                let of_partition = self.records.keys().filter(|key| key.1 == oldest.1);
+                oldest = of_partition.min_by_key(|key| key.2).copied().unwrap_or(oldest);
+            }
+            self.bytes -= self.records.remove(&oldest).map_or(0, |json| json.len());
+            self.note_dropped(oldest);
         }
         ControlFlow::Continue(())
+    }
+
+    fn note_dropped(&mut self, key: RecordKey) {
+        self.dropped = self.dropped.max(Some(key));
+        let offset = self.dropped_offsets.entry(key.1).or_default();
+        *offset = key.2.max(*offset);
     }
 
     fn would_keep(&self, key: RecordKey) -> bool {
@@ -150,11 +168,18 @@ impl Search {
             bytes_max: scanner.memory / 4,
             keeps_newest,
             dropped: None,
+            dropped_offsets: BTreeMap::new(),
+            is_resumed: false,
             is_out_of_memory: false,
             scanned: 0,
             scanned_bytes: 0,
         };
         Self { scanner, ranges, results, too_large: Vec::new() }
+    }
+
+    /// Marks a search that continues an earlier one.
+    pub(super) fn set_resumed(&mut self, is_resumed: bool) {
+        self.results.is_resumed = is_resumed;
     }
 
     /// The partitions and offsets to fetch next; none when the search has ended.
@@ -258,8 +283,24 @@ impl Search {
         range.advance_to(last_offset.saturating_add(1));
     }
 
+    /// `PARTITION:OFFSET,…` for the partitions with records left: those before the offset, or forwards those from it on.
+    /// A resumed search skips no match, but backwards it may repeat some.
+    fn resume(&self) -> Option<String> {
+        let position = |range: &Range| {
+            if !self.results.keeps_newest {
+                return (!range.is_done()).then_some(range.next);
+            }
+            let searched_from = if range.is_done() { range.window.start } else { range.window.end };
+            let kept_from = self.results.dropped_offsets.get(&range.partition).map_or(0, |offset| offset + 1);
+            Some(searched_from.max(kept_from)).filter(|offset| *offset > range.first)
+        };
+        let left = self.ranges.iter().filter_map(|range| Some(format!("{}:{}", range.partition, position(range)?)));
+        Some(left.collect::<Vec<_>>().join(",")).filter(|left| !left.is_empty())
+    }
+
     /// The response of `/api/messages`.
     pub(super) fn into_response(mut self) -> Response {
+        let (resume, seen) = (self.resume(), self.scanner.filter.take_seen());
         let Self { results, ranges, too_large, .. } = &mut self;
         let has_older = results.dropped.is_some() || ranges.iter().any(|range| range.window.start > range.first);
         let ended = if results.is_full() {
@@ -273,7 +314,8 @@ impl Search {
         };
         ranges.sort_by_key(|range| range.partition);
         let next: Vec<_> = ranges.iter().map(|range| (range.partition, range.next)).collect();
-        let mut members = json!({ "scanned": results.scanned, "ended": ended, "next": next });
+        let mut members = json!({ "scanned": results.scanned, "ended": ended, "next": next, "resume": resume });
+        members["undecodedKeys"] = seen.undecoded_key.into();
         let mut notes = Vec::new();
         if results.is_out_of_memory {
             notes.push(format!("Only {} records fit into the console's memory.", results.records.len()));

@@ -15,5 +15,6 @@ mod replica_set;
 mod sagas;
 mod scene;
 mod secured;
+mod timeline;
 mod tls;
 mod traces;

@@ -58,7 +58,7 @@ macro_rules! page_tests {
 page_tests! {
     readme backups clients commands comparison configuration connector debezium deployment failover getting_started kafka
     limits monitoring operations outbox performance postgres queues replica_sets saga scheduled_events security storage
-    subscriptions tables testing tracing troubleshooting
+    subscriptions tables testing timeline tracing troubleshooting
 }
 
 fn path_of(test: &str) -> String {

@@ -89,6 +89,7 @@ const ORDERS: &[Order] = &[
     Order {
         folder: "cdc/src/admin/",
         modules: &[
+            "lookup",
             "doctor",
             "health",
             "prune",

@@ -22,6 +22,12 @@ impl Credentials {
         Credentials(format!("Basic {}", STANDARD.encode(user_info)))
     }
 
+    /// The user and the password.
+    pub(crate) fn pair(&self) -> Option<(String, String)> {
+        let text = String::from_utf8(STANDARD.decode(self.0.strip_prefix("Basic ")?).ok()?).ok()?;
+        text.split_once(':').map(|(user, password)| (user.to_owned(), password.to_owned()))
+    }
+
     /// The value of the `Authorization` header.
     pub(crate) fn header(&self) -> &str {
         &self.0

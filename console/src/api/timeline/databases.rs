@@ -1,0 +1,115 @@
+//! Adds what only the databases know: scheduled events, outbox rows without a record, and subscriptions' waiting events.
+
+use std::fmt::Display;
+
+use pillion_cdc::internal::lookup::{Row, Term, outbox_rows, scheduled_rows};
+use pillion_cdc::internal::subscription::{Received, received};
+use pillion_client::TopicListing;
+use pillion_trace_context::redact;
+use tokio::time::{Instant, timeout_at};
+
+use super::{Consumer, Event, Lookup, STEP_TIME_MAX, Timeline};
+use crate::api::change::{plain_key, shortened};
+
+/// The rows of one table that are shown without a record, and of all tables.
+const ROWS_MAX: usize = 50;
+const ALL_ROWS_MAX: usize = 150;
+
+pub(super) async fn add(lookup: &Lookup, topics: &[TopicListing], timeline: &mut Timeline) {
+    let term = Term { text: &lookup.term, key: &plain_key(&lookup.term), limit: ROWS_MAX + 1 };
+    let positions: Vec<_> = timeline.events.iter().filter_map(Event::position).collect();
+    let ids: Vec<_> = timeline.events.iter().filter_map(|event| event.id.clone()).collect();
+    let mut reader = Reader { deadline: Instant::now() + 2 * STEP_TIME_MAX, room: ALL_ROWS_MAX, timeline };
+    for config in &lookup.subscriptions {
+        let source = format!("subscription {}", config.name);
+        if let Some(found) = reader.read(&source, received(config, term, &positions)).await {
+            let mut others = merge(&config.name, found, topics, &mut reader.timeline.events);
+            others.retain(|event| lookup.topics.is_empty() || lookup.topics.contains(&event.source));
+            reader.add(&source, others);
+        }
+    }
+    for config in lookup.connectors.iter().filter(|config| !config.capture.is_enabled()) {
+        let source = format!("the scheduled events in {}", config.postgres);
+        let rows = reader.read(&source, scheduled_rows(config, term)).await;
+        reader.add(&source, rows.into_iter().flatten().map(|row| event("scheduled", row)).collect());
+        // Otherwise the rows of records that were left out on purpose would look unpublished.
+        if lookup.topics.is_empty() && reader.timeline.omitted == 0 {
+            let source = format!("the outbox in {}", config.postgres);
+            let rows = reader.read(&source, outbox_rows(config, term, &ids)).await;
+            reader.add(&source, rows.into_iter().flatten().map(|row| event("outbox", row)).collect());
+        }
+    }
+}
+
+/// Bounds the time and the rows of all queries.
+struct Reader<'a> {
+    deadline: Instant,
+    room: usize,
+    timeline: &'a mut Timeline,
+}
+
+impl Reader<'_> {
+    async fn read<T>(&mut self, source: &str, query: impl Future<Output = Result<T, impl Display>>) -> Option<T> {
+        let reason = match timeout_at(self.deadline.min(Instant::now() + STEP_TIME_MAX), query).await {
+            Ok(Ok(found)) => return Some(found),
+            Ok(Err(error)) => redact::text(&error.to_string()),
+            Err(_) => "the database did not respond in time".to_owned(),
+        };
+        self.timeline.note(&format!("Could not read {source}: {reason}."));
+        None
+    }
+
+    fn add(&mut self, source: &str, events: Vec<Event>) {
+        let shown = events.len().min(ROWS_MAX).min(self.room);
+        if shown < events.len() {
+            self.timeline.note(&format!("Only {shown} rows of {source} are shown."));
+        }
+        self.room -= shown;
+        self.timeline.events.extend(events.into_iter().take(shown));
+    }
+}
+
+/// Sets a subscription's state in `events`, and returns its waiting events that are not among them.
+fn merge(name: &str, found: Received, topics: &[TopicListing], events: &mut [Event]) -> Vec<Event> {
+    let set = |event: &mut Event, state, detail| {
+        event.consumers.retain(|one| (one.kind, &*one.name) != ("subscription", name));
+        event.consumers.push(Consumer { kind: "subscription", name: name.to_owned(), state, detail });
+    };
+    // Equal names and offsets mean nothing in another cluster, or in a recreated topic.
+    let next_offset = |event: &Event| {
+        let id = topics.iter().find(|topic| topic.name == event.source)?.topic_id.to_string();
+        let wanted = (&event.source, &id, event.partition?);
+        found.offsets.iter().find(|(topic, id, partition, _)| (topic, id, *partition) == wanted).map(|one| one.3)
+    };
+    for event in events.iter_mut() {
+        if let Some(next) = next_offset(event) {
+            set(event, if Some(next) > event.offset { "passed" } else { "waiting" }, None);
+        }
+    }
+    let mut others = Vec::new();
+    for waiting in found.events {
+        let failure = format!("attempts: {}; {}", waiting.attempts, waiting.row.error.as_deref().unwrap_or("no error"));
+        let (state, detail) = match waiting.blocked_by {
+            _ if waiting.attempts > 0 => ("failing", Some(format!("seq {}; {failure}", waiting.seq))),
+            Some(seq) => ("blocked", Some(format!("seq {seq} has the same key and is failing"))),
+            None => ("pending", None),
+        };
+        let (partition, offset) = (Some(waiting.partition), Some(waiting.offset));
+        let mut own = Event { partition, offset, error: None, ..event("record", waiting.row) };
+        match events.iter_mut().find(|event| event.position() == own.position() && next_offset(event).is_some()) {
+            Some(event) => set(event, state, detail),
+            None if waiting.is_match => {
+                set(&mut own, state, detail);
+                others.push(own);
+            }
+            None => {}
+        }
+    }
+    others
+}
+
+fn event(kind: &'static str, row: Row) -> Event {
+    let Row { source, timestamp_ms, key, id, event_type, trace_id, payload, error } = row;
+    let summary = payload.map(|payload| shortened(&payload, 500));
+    Event { kind, source, timestamp_ms, key, id, event_type, trace_id, summary, error, ..Event::default() }
+}

@@ -1,0 +1,173 @@
+//! Everything about one key, event id or trace id, for `/api/timeline` and `pillion timeline`.
+//!
+//! The cluster is read with the user's own client, so its ACLs apply. A source that fails becomes a note.
+
+mod databases;
+mod event;
+mod groups;
+mod topics;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{Query, State};
+use axum::{Extension, Json};
+use pillion_cdc::ConnectorConfig;
+use pillion_cdc::internal::letters::States;
+use pillion_cdc::internal::subscription::SubscriptionConfig;
+use pillion_client::{AdminError, Client};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+
+pub use self::event::{Consumer, Event};
+use super::Api;
+use super::change::shortened;
+use super::cluster::ClusterClient;
+use super::error::{ApiError, with_causes};
+use crate::memory::Reservation;
+use crate::viewer::Role;
+
+/// The time for each step after the search: the groups, the databases, and the dead letters' states.
+const STEP_TIME_MAX: Duration = Duration::from_secs(5);
+const CONSOLE_SEARCH_TIME: Duration = Duration::from_secs(5);
+const CONSOLE_EVENTS_MAX: usize = 200;
+const TERM_BYTES_MAX: usize = 1024;
+const NOTES_MAX: usize = 20;
+
+/// The subject, sources and bounds of a timeline.
+#[derive(Debug)]
+pub struct Lookup {
+    /// A key, an event id or a trace id.
+    pub term: String,
+    /// The topics to search; if empty, all but the internal ones.
+    pub topics: Vec<String>,
+    /// The time for reading records.
+    pub search_time: Duration,
+    /// The most records to return.
+    pub limit: usize,
+    /// The connectors, for their schema registries and databases.
+    pub connectors: Vec<Arc<ConnectorConfig>>,
+    /// The subscriptions, for their databases.
+    pub subscriptions: Vec<Arc<SubscriptionConfig>>,
+    /// The reason not to read any database.
+    pub without_databases: Option<&'static str>,
+}
+
+/// The result of a [`Lookup`].
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Timeline {
+    /// In order of time; those without one are last.
+    pub events: Vec<Event>,
+    /// The number of records that were read.
+    pub scanned: u64,
+    /// The number of topics to search.
+    pub topics: usize,
+    /// The number of those whose committed records were all searched.
+    pub complete_topics: usize,
+    /// Whether more time would have searched more.
+    pub timed_out: bool,
+    /// The number of matches beyond the limit.
+    pub omitted: u64,
+    /// Sentences about what could not be seen.
+    pub notes: Vec<String>,
+}
+
+#[derive(Debug, Deserialize)]
+pub(super) struct Parameters {
+    q: String,
+}
+
+/// Handles `/api/timeline`.
+pub(super) async fn show(
+    State(api): State<Api>,
+    Extension(memory): Extension<Reservation>,
+    Query(Parameters { q }): Query<Parameters>,
+) -> Result<Json<Timeline>, ApiError> {
+    let is_denied = !api.watched.permits(Role::Administrator);
+    let lookup = Lookup {
+        term: Lookup::parse_term(&q).map_err(ApiError::bad)?,
+        topics: Vec::new(),
+        search_time: CONSOLE_SEARCH_TIME,
+        limit: CONSOLE_EVENTS_MAX,
+        connectors: api.watched.connectors().into_iter().map(|one| one.config).collect(),
+        subscriptions: api.watched.subscriptions().into_iter().map(|one| one.config).collect(),
+        without_databases: is_denied.then_some("that requires the Alter permission on the cluster"),
+    };
+    // The shared client would keep refreshing the metadata of every topic.
+    let client = ClusterClient::new(api.watched.clone(), memory.bytes(), 1).for_leader().await?;
+    Ok(Json(lookup.run_within(&client, &memory).await?))
+}
+
+impl Lookup {
+    /// Checks a term.
+    ///
+    /// # Errors
+    /// If it is empty or too long.
+    pub fn parse_term(text: &str) -> Result<String, String> {
+        let is_valid = (1..=TERM_BYTES_MAX).contains(&text.len()) && !text.contains('\0');
+        let expected = || format!("expected a key, an event id or a trace id of 1 to {TERM_BYTES_MAX} bytes of text");
+        is_valid.then(|| text.to_owned()).ok_or_else(expected)
+    }
+
+    /// Runs it outside a console.
+    ///
+    /// # Errors
+    /// If the topics cannot be listed.
+    pub async fn run(&self, client: &Client, memory_bytes: usize) -> Result<Timeline, AdminError> {
+        self.run_within(client, &Reservation::standalone(memory_bytes)).await
+    }
+
+    async fn run_within(&self, client: &Client, memory: &Reservation) -> Result<Timeline, AdminError> {
+        let mut listed = client.admin().list_topics().await?;
+        listed.retain(|topic| match self.topics.is_empty() {
+            true => !topic.is_internal && !topic.name.starts_with("__"),
+            false => self.topics.contains(&topic.name),
+        });
+        let mut timeline = Timeline { topics: listed.len(), ..Timeline::default() };
+        let mut topic_notes = topics::search(self, client, &listed, memory, &mut timeline).await;
+        for missing in self.topics.iter().filter(|name| listed.iter().all(|topic| topic.name != **name)) {
+            topic_notes.push(format!("Topic {missing} does not exist, or the ACLs hide it."));
+        }
+        if timeout(STEP_TIME_MAX, groups::add(client, &mut timeline)).await.is_err() {
+            timeline.note("Some groups were not read in time.");
+        }
+        if timeout(STEP_TIME_MAX, add_letter_states(client, &mut timeline)).await.is_err() {
+            timeline.note("The states of some dead letters were not read in time.");
+        }
+        if let Some(reason) = self.without_databases {
+            timeline.note(&format!("The outbox, scheduled events and subscriptions' tables were not read: {reason}."));
+        } else {
+            databases::add(self, &listed, &mut timeline).await;
+        }
+        if timeline.omitted > 0 {
+            timeline.note(&format!("Older matches in the busiest topics are not shown: {}.", timeline.omitted));
+        }
+        topic_notes.iter().for_each(|note| timeline.note(note));
+        timeline.events.sort_by(|one, other| one.order().cmp(&other.order()));
+        Ok(timeline)
+    }
+}
+
+impl Timeline {
+    fn note(&mut self, text: &str) {
+        let text = shortened(if self.notes.len() < NOTES_MAX { text } else { "Further notes are omitted." }, 600);
+        if !self.notes.contains(&text) {
+            self.notes.push(text);
+        }
+    }
+}
+
+async fn add_letter_states(client: &Client, timeline: &mut Timeline) {
+    let letters = timeline.events.iter().filter(|event| event.letter.is_some());
+    for topic in letters.map(|event| event.source.clone()).collect::<std::collections::BTreeSet<_>>() {
+        match States::read(client, &topic).await {
+            Ok(states) => {
+                for event in timeline.events.iter_mut().filter(|event| event.source == topic) {
+                    event.state = event.letter.map(|id| states.get(id).name());
+                }
+            }
+            Err(error) => timeline.note(&format!("The states of {topic} were not read: {}.", with_causes(&error))),
+        }
+    }
+}

@@ -1,0 +1,302 @@
+//! Searches all topics from their newest records backwards. They take turns, so a huge one cannot starve the others.
+//!
+//! No partition is skipped, because nothing proves where a key is: clients hash differently, and partitions are added.
+//! The likely partitions only get more turns.
+
+use std::collections::VecDeque;
+use std::ops::{ControlFlow, Range};
+use std::time::{Duration, Instant};
+
+use pillion_client::batches::{BatchReader, PartitionBatches};
+use pillion_client::{Client, Offset, TopicListing, murmur2};
+use tokio::task::JoinSet;
+use tokio::time::{timeout, timeout_at};
+
+use super::{Event, Lookup, Timeline};
+use crate::api::decoder::Decoder;
+use crate::api::error::ApiError;
+use crate::api::filter::{Filter, Subject};
+use crate::api::payload::IN_LIST;
+use crate::api::scan::{Scanner, Walked, response_bytes, response_bytes_max};
+use crate::memory::Reservation;
+
+/// The offsets in a partition's first window, and in its largest.
+const WINDOW_MIN: i64 = 1_000;
+const WINDOW_MAX: i64 = 32_000;
+/// A likely partition gets this many turns for one of another.
+const PREFERENCE: usize = 8;
+const PARTITIONS_PER_TURN: usize = 4;
+const TOPICS_LISTED_AT_ONCE: usize = 32;
+/// The memory of an event with its consumers.
+const EVENT_BYTES: usize = 4 << 10;
+/// The longest wait for one topic, which may have an offline partition.
+const TURN_TIME_MAX: Duration = Duration::from_secs(3);
+
+/// Adds the matching records to `timeline`, and returns notes on the topics that were not searched completely.
+pub(super) async fn search(
+    lookup: &Lookup,
+    client: &Client,
+    listed: &[TopicListing],
+    memory: &Reservation,
+    timeline: &mut Timeline,
+) -> Vec<String> {
+    let scanner = Scanner {
+        filter: Filter::default().about(Subject::any(&lookup.term)),
+        decoder: Decoder::new(lookup.connectors.clone(), memory.bytes()),
+        field_bytes_max: IN_LIST,
+        memory: memory.bytes(),
+        deadline: Instant::now() + lookup.search_time,
+    };
+    let mut topics: Vec<_> =
+        listed.iter().map(|topic| Topic { name: topic.name.clone(), ..Topic::default() }).collect();
+    let _ = timeout((lookup.search_time / 3).min(TURN_TIME_MAX), list_all(&mut topics, client, &lookup.term)).await;
+    let limit = lookup.limit.min(memory.bytes() / 4 / EVENT_BYTES);
+    let search = Search { scanner, topics, limit, kept: 0, omitted: 0, scanned: 0 };
+    let failed = || vec!["The search was cancelled.".to_owned()];
+    let Some(mut search) = search.run((0..listed.len()).collect(), lookup, client, memory).await else {
+        return failed();
+    };
+    timeline.scanned = search.scanned;
+
+    // A share group's dead letter may have only its record's position, which is known now.
+    let origins: Vec<_> = search.topics.iter().flat_map(|topic| &topic.events).filter_map(Event::position).collect();
+    let again: VecDeque<_> =
+        (0..listed.len()).filter(|index| search.topics[*index].has_letters && !origins.is_empty()).collect();
+    let mut gaps: Vec<_> = search.topics.iter().map(Topic::gap).collect();
+    again.iter().for_each(|index| search.topics[*index].partitions = None);
+    search.scanner.filter = Filter::default().about(Subject::letters_of(origins));
+    search.scanner.deadline = Instant::now() + lookup.search_time / 2;
+    let Some(search) = search.run(again, lookup, client, memory).await else { return failed() };
+    gaps.iter_mut().zip(&search.topics).for_each(|(gap, topic)| *gap = gap.take().or_else(|| topic.gap()));
+
+    timeline.omitted = search.omitted;
+    timeline.timed_out = search.topics.iter().any(|topic| !topic.is_done());
+    timeline.complete_topics = gaps.iter().filter(|gap| gap.is_none()).count();
+    timeline.events = search.topics.into_iter().flat_map(|topic| topic.events).collect();
+    gaps.into_iter().flatten().collect()
+}
+
+/// Lists offsets concurrently, so that topics share round trips and metadata refreshes. A topic that is left out or fails
+/// is listed in its first turn.
+async fn list_all(topics: &mut [Topic], client: &Client, term: &str) {
+    for chunk in topics.chunks_mut(TOPICS_LISTED_AT_ONCE) {
+        let mut tasks = JoinSet::new();
+        for (index, topic) in chunk.iter().enumerate() {
+            let mut topic = Topic { name: topic.name.clone(), ..Topic::default() };
+            let (client, term) = (client.clone(), term.to_owned());
+            tasks.spawn(async move {
+                topic.partitions = topic.list_partitions(&client, &term).await.ok();
+                (index, topic)
+            });
+        }
+        while let Some(Ok((index, topic))) = tasks.join_next().await {
+            chunk[index] = topic;
+        }
+    }
+}
+
+struct Search {
+    scanner: Scanner,
+    topics: Vec<Topic>,
+    limit: usize,
+    kept: usize,
+    omitted: u64,
+    scanned: u64,
+}
+
+#[derive(Default)]
+struct Topic {
+    name: String,
+    /// `None` until its offsets are listed.
+    partitions: Option<Vec<Partition>>,
+    /// In order of time.
+    events: VecDeque<Event>,
+    has_letters: bool,
+    /// The reason why some records were skipped.
+    skipped: Option<String>,
+    error: Option<String>,
+}
+
+struct Partition {
+    index: i32,
+    log: Range<i64>,
+    /// The offsets that are being read. All later ones have been searched.
+    window: Range<i64>,
+    position: i64,
+    is_likely: bool,
+    /// The weighted number of its turns.
+    cost: usize,
+}
+
+impl Search {
+    async fn run(
+        mut self,
+        mut queue: VecDeque<usize>,
+        lookup: &Lookup,
+        client: &Client,
+        memory: &Reservation,
+    ) -> Option<Self> {
+        let (reader, deadline) = (client.batch_reader(response_bytes_max(memory.bytes())), self.scanner.deadline);
+        while let Some(index) = queue.pop_front().filter(|_| Instant::now() < deadline) {
+            let fetch = self.topics[index].fetch(client, &reader, &lookup.term);
+            let outcome = match timeout_at(deadline.min(Instant::now() + TURN_TIME_MAX).into(), fetch).await {
+                Ok(Ok(response)) => {
+                    let outcome;
+                    (outcome, self) = memory.run_blocking(move || (self.absorb(index, &response), self)).await.ok()?;
+                    outcome
+                }
+                Ok(Err(error)) => Err(error),
+                Err(_) => Ok(()),
+            };
+            self.topics[index].error = outcome.err().map(ApiError::into_reason);
+            if !self.topics[index].is_done() {
+                queue.push_back(index);
+            }
+        }
+        Some(self)
+    }
+
+    /// Searches a response. It blocks.
+    fn absorb(&mut self, index: usize, response: &[PartitionBatches]) -> Result<(), ApiError> {
+        let used = response_bytes(response, self.scanner.memory) + self.limit * EVENT_BYTES / 2;
+        self.scanner.decoder.select(&self.topics[index].name);
+        let mut partitions = self.topics[index].partitions.take().unwrap_or_default();
+        let outcome = response.iter().try_for_each(|fetched| {
+            let partition = partitions.iter_mut().find(|one| one.index == fetched.partition);
+            partition.map_or(Ok(()), |partition| self.absorb_partition(index, partition, fetched, used))
+        });
+        let (topic, seen) = (&mut self.topics[index], self.scanner.filter.take_seen());
+        topic.partitions = Some(partitions);
+        topic.has_letters |= seen.has_letters;
+        if let Some(reason) = seen.undecoded_key {
+            topic.skipped = Some(format!("Avro keys were not compared: {reason}"));
+        }
+        outcome
+    }
+
+    fn absorb_partition(
+        &mut self,
+        index: usize,
+        partition: &mut Partition,
+        fetched: &PartitionBatches,
+        used: usize,
+    ) -> Result<(), ApiError> {
+        let mut too_large = fetched.oversized.map(|header| header.base_offset);
+        // Nothing is left before the end if the log was truncated meanwhile.
+        let mut next = if partition.position >= fetched.stable_offset { i64::MAX } else { fetched.next_offset };
+        for batch in &fetched.batches {
+            let walked = self.scanner.walk(batch, partition.position, used, |record, preview| {
+                partition.position = record.offset.saturating_add(1);
+                if record.offset >= partition.window.end {
+                    return ControlFlow::Break(());
+                }
+                self.scanned += 1;
+                if let Some(preview) = preview {
+                    partition.is_likely = true;
+                    let topic = &mut self.topics[index];
+                    self.kept +=
+                        usize::from(topic.add(Event::of_record(&topic.name, partition.index, record, &preview)));
+                }
+                if self.kept > self.limit
+                    && let Some(busiest) = self.topics.iter_mut().max_by_key(|topic| topic.events.len())
+                {
+                    busiest.events.pop_front();
+                    (self.kept, self.omitted) = (self.limit, self.omitted + 1);
+                }
+                ControlFlow::Continue(())
+            })?;
+            match walked {
+                Walked::Whole => {}
+                Walked::TooLarge { offset, .. } => too_large = Some(offset),
+                Walked::Stopped => {
+                    next = partition.position;
+                    break;
+                }
+            }
+        }
+        if let Some(offset) = too_large {
+            let example = format!("{}:{offset}", partition.index);
+            self.topics[index].skipped = Some(format!("batches such as {example} exceed the memory for a search"));
+        }
+        partition.advance_to(next);
+        Ok(())
+    }
+}
+
+impl Topic {
+    async fn fetch(
+        &mut self,
+        client: &Client,
+        reader: &BatchReader,
+        term: &str,
+    ) -> Result<Vec<PartitionBatches>, ApiError> {
+        if self.partitions.is_none() {
+            self.partitions = Some(self.list_partitions(client, term).await?);
+        }
+        let mut left: Vec<_> = self.partitions.iter_mut().flatten().filter(|one| !one.window.is_empty()).collect();
+        left.sort_by_key(|one| (one.cost, !one.is_likely));
+        let least = left.first().map_or(0, |one| one.cost);
+        let due = left.into_iter().take(PARTITIONS_PER_TURN).take_while(|one| one.cost == least);
+        let positions = Vec::from_iter(due.map(|one| {
+            one.cost += if one.is_likely { 1 } else { PREFERENCE };
+            (one.index, one.position)
+        }));
+        Ok(reader.fetch(&self.name, &positions).await?)
+    }
+
+    async fn list_partitions(&mut self, client: &Client, term: &str) -> Result<Vec<Partition>, ApiError> {
+        let admin = client.admin();
+        // Listed first, so that only an open transaction can leave a stable offset below it.
+        let latest = admin.list_offsets(&self.name, Offset::Latest).await?;
+        let (starts, ends) =
+            tokio::try_join!(admin.list_offsets(&self.name, Offset::Earliest), admin.list_stable_offsets(&self.name))?;
+        if let Some((end, _)) = ends.iter().zip(&latest).find(|(end, latest)| end.offset < latest.offset) {
+            let (partition, offset) = (end.partition, end.offset.unwrap_or(0));
+            self.skipped = Some(format!("an open transaction hides the records from {partition}:{offset} on"));
+        }
+        let likely = (murmur2(term.as_bytes()) & i32::MAX) % ends.len().max(1) as i32;
+        let partitions = starts.iter().zip(&ends).map(|(start, end)| {
+            let (index, log) = (end.partition, start.offset.unwrap_or(0)..end.offset.unwrap_or(0));
+            let position = log.end.saturating_sub(WINDOW_MIN).max(log.start);
+            Partition { index, window: position..log.end, log, position, is_likely: index == likely, cost: 0 }
+        });
+        Ok(partitions.filter(|one| !one.log.is_empty()).collect())
+    }
+
+    /// Returns whether the event is new.
+    fn add(&mut self, event: Event) -> bool {
+        let found = self.events.binary_search_by(|other| other.order().cmp(&event.order()));
+        found.map_err(|position| self.events.insert(position, event)).is_err()
+    }
+
+    fn is_done(&self) -> bool {
+        self.error.is_some() || self.partitions.as_ref().is_some_and(|all| all.iter().all(|one| one.window.is_empty()))
+    }
+
+    /// A sentence about the part that was not searched.
+    fn gap(&self) -> Option<String> {
+        let name = &self.name;
+        match (&self.error, &self.partitions) {
+            (Some(error), _) => Some(format!("Topic {name} could not be searched: {error}.")),
+            (None, None) => Some(format!("Topic {name} was not reached in time.")),
+            _ if self.is_done() => self.skipped.as_ref().map(|reason| format!("In topic {name}, {reason}.")),
+            (None, Some(partitions)) => {
+                let searched: i64 = partitions.iter().map(|one| one.log.end - one.window.end).sum();
+                let all: i64 = partitions.iter().map(|one| one.log.end - one.log.start).sum();
+                Some(format!("In topic {name}, only the newest {searched} of {all} offsets were searched."))
+            }
+        }
+    }
+}
+
+impl Partition {
+    /// At the window's end, it continues with a larger one before it.
+    fn advance_to(&mut self, offset: i64) {
+        self.position = self.position.max(offset);
+        if self.position >= self.window.end {
+            let length = (2 * (self.window.end - self.window.start)).min(WINDOW_MAX);
+            self.position = (self.window.start - length).max(self.log.start);
+            self.window = self.position..self.window.start;
+        }
+    }
+}
