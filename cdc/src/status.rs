@@ -122,6 +122,7 @@ struct Shared {
     condition: Mutex<(State, Option<String>)>,
     pause: Mutex<Option<Pause>>,
     is_slot_lost: AtomicBool,
+    prune_error: Mutex<Option<String>>,
     suspended_since_ms: watch::Sender<Option<i64>>,
     tables: tables::Tables,
     schedule: schedule::Schedule,
@@ -323,6 +324,21 @@ impl Status {
     pub(crate) fn add_skipped(&self) {
         self.shared.rows_skipped.fetch_add(1, Ordering::Relaxed);
     }
+}
+
+/// The reason why the last attempt to apply `outbox.retention.ms` failed.
+pub fn prune_error(status: &Status) -> Option<String> {
+    status.shared.prune_error.lock().clone()
+}
+
+/// Sets the result of [`prune_error`].
+pub fn set_prune_error(status: &Status, error: Option<String>) {
+    *status.shared.prune_error.lock() = error;
+}
+
+/// Forgets the pause of a connector that has ended, before it is started again with the same status.
+pub fn clear_pause(status: &Status) {
+    status.set_resumed();
 }
 
 fn now_ms() -> i64 {

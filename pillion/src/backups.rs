@@ -41,6 +41,8 @@ pub(crate) struct Backups {
     runtime: Option<Runtime>,
     /// The destination, for the banner.
     pub(crate) destination: Option<String>,
+    /// Whether the directory was restored, and waits to be resumed.
+    pub(crate) is_on_hold: bool,
 }
 
 /// Everything that is checked before the broker starts.
@@ -99,7 +101,7 @@ impl Prepared {
                     (status.awaits_resume, status.stops_connectors) = (true, stopped > 0);
                     status.problems = vec![ON_HOLD.to_owned()];
                 });
-                return Ok(Backups::default());
+                return Ok(Backups { tasks: JoinSet::new(), runtime: None, destination: None, is_on_hold: true });
             }
             None => {}
         }

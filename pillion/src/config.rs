@@ -21,6 +21,7 @@ mod listeners;
 mod messages;
 mod named;
 mod problem;
+mod process;
 mod properties;
 pub(crate) mod redaction;
 mod security;
@@ -39,6 +40,7 @@ pub(crate) use keys::{
     environment_name,
 };
 pub(crate) use layers::{Layers, Origin};
+pub(crate) use process::Process;
 pub(crate) use properties::read_properties;
 pub(crate) use security::has_authorizer;
 pub(crate) use subscriptions::{Subscription, for_command as subscriptions};

@@ -8,7 +8,11 @@ use pillion_console::Cluster;
 
 /// The address of the first listener, connectable from this machine.
 pub(crate) fn address(broker: &RunningBroker) -> SocketAddr {
-    let mut address = broker.address();
+    local(broker.address())
+}
+
+/// Replaces an address that stands for all with the loopback address.
+pub(crate) fn local(mut address: SocketAddr) -> SocketAddr {
     if address.ip().is_unspecified() {
         address.set_ip(if address.is_ipv4() { [127, 0, 0, 1].into() } else { Ipv6Addr::LOCALHOST.into() });
     }

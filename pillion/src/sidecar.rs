@@ -13,6 +13,7 @@ use std::io::{IsTerminal, Write};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use pillion_broker::{Broker, BrokerConfig, ReplicaSet, RunningBroker, SecurityProtocol};
@@ -30,11 +31,12 @@ use crate::config::redaction::escaped;
 use crate::config::{self, Configuration, NamedConnector};
 use crate::reloading::{Reloading, Reread};
 use crate::subscriptions::Subscriptions;
-use crate::{initial_topics, own_broker, source_checks};
+use crate::{failures, initial_topics, own_broker, pruning, source_checks};
 
 /// Spans of this target are there for the log's lines only and are not exported: they last as long as the process.
 pub(crate) const LOG_CONTEXT: &str = "log_context";
 
+const RECORD_INTERVAL: Duration = Duration::from_secs(1);
 const CRASHED: &str = "the connector crashed";
 
 /// What runs. Stop it: dropping it ends the process's work without waiting for it.
@@ -76,6 +78,7 @@ struct Connectors {
     /// The set whose leadership they wait for, if this process is a member of one.
     replica_set: Option<ReplicaSet>,
     _source_checks: Option<AbortOnDropHandle<()>>,
+    pruning: JoinSet<()>,
 }
 
 /// Divides the memory budget among the table connectors.
@@ -161,6 +164,7 @@ impl Sidecar {
         for subscription in configuration.subscriptions {
             sidecar.subscriptions.start(subscription, own, &watched);
         }
+        sidecar.connectors.pruning = pruning::start(&watched, sidecar.backups.destination.is_some());
         watched.started();
         // The caller prints to standard output next, which may be the same terminal or file.
         telemetry::flush_logs();
@@ -175,6 +179,11 @@ impl Sidecar {
     /// The broker and the console's view of the process, for a part that the caller runs itself.
     pub(crate) fn parts(&self) -> (Option<&RunningBroker>, &Watched) {
         (self.broker.as_ref(), &self.connectors.watched)
+    }
+
+    /// Whether the data directory was restored, so that nothing may reach PostgreSQL.
+    pub(crate) fn is_on_hold(&self) -> bool {
+        self.backups.is_on_hold
     }
 
     /// The console's URL, if there is one.
@@ -273,6 +282,7 @@ impl Sidecar {
         let mut outcome = Ok(());
         drop(self.topic_creation.take());
         self.connectors.watched.stopping();
+        self.connectors.pruning.shutdown().await;
         self.backups.stop().await;
         self.connectors.stop.cancel();
         self.subscriptions.stop().await;
@@ -407,12 +417,18 @@ impl Connectors {
 pub(crate) async fn run(configuration: Configuration, reread: Reread, stop: CancellationToken) -> Result<()> {
     let mut reloading = Reloading::new(reread, configuration.fixed.clone())?;
     let mut sidecar = Sidecar::start(configuration).await?;
+    let mut recorder = sidecar.data_directory.as_ref().map(|directory| failures::Recorder::new(&directory.path));
     let outcome = match sidecar.announce().map(|()| sidecar.print_banner()) {
         Ok(()) => loop {
+            if let Some(recorder) = &mut recorder {
+                recorder.record(&sidecar.connectors.watched, None).await;
+            }
+            let has_clients = !sidecar.connectors.labels.is_empty() || !sidecar.subscriptions.routes.is_empty();
             tokio::select! {
                 () = stop.cancelled() => break Ok(()),
                 ended = sidecar.ended() => break ended,
                 () = reloading.asked() => {}
+                () = tokio::time::sleep(RECORD_INTERVAL), if has_clients => continue,
             }
             if let Some(console) = &sidecar.console {
                 console.reload_certificate().await;
@@ -421,6 +437,9 @@ pub(crate) async fn run(configuration: Configuration, reread: Reread, stop: Canc
         },
         Err(error) => Err(error),
     };
+    if let Some(recorder) = &mut recorder {
+        recorder.record(&sidecar.connectors.watched, outcome.as_ref().err()).await;
+    }
     let stopped = sidecar.stop().await;
     outcome.and(stopped)
 }

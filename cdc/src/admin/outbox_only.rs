@@ -16,6 +16,14 @@ pub async fn captured_outboxes(
     outbox: &ConnectorConfig,
     tables: &ConnectorConfig,
 ) -> Result<Vec<TableName>, ControlError> {
+    shared_outboxes(outbox, tables).await
+}
+
+/// The tables of `outbox` that another connector of either kind reads too.
+pub(super) async fn shared_outboxes(
+    outbox: &ConnectorConfig,
+    tables: &ConnectorConfig,
+) -> Result<Vec<TableName>, ControlError> {
     let (own, other) = (Control::connect(&outbox.postgres).await?, Control::connect(&tables.postgres).await?);
     // The addresses may differ although the database is the same.
     let query = "select current_database() || ' ' || extract(epoch from pg_postmaster_start_time())";
@@ -23,7 +31,10 @@ pub async fn captured_outboxes(
     if database(&own).await? != database(&other).await? {
         return Ok(Vec::new());
     }
-    let captured = captured::load(other.client(), tables).await?.catalog;
+    let captured = match tables.capture.is_enabled() {
+        true => captured::load(other.client(), tables).await?.catalog,
+        false => Catalog::of(other.client(), &tables.tables, &tables.publication).await?,
+    };
     let mut outboxes = Catalog::of(own.client(), &outbox.tables, &outbox.publication).await?.tables;
     outboxes.retain(|table| table.members.iter().any(|member| captured.members().any(|other| other.oid == member.oid)));
     Ok(outboxes.iter().map(|table| table.name().clone()).collect())

@@ -31,6 +31,7 @@ pub struct KafkaOptions {
     /// Set while the connector runs in the leader of a replica set.
     pub(crate) leadership: Option<Leadership>,
     pub(crate) schedule: ScheduleOptions,
+    pub(crate) outbox_retention: Option<Duration>,
 }
 
 type Row = Setting<KafkaOptions, ConfigError>;
@@ -46,6 +47,8 @@ pub(super) static SETTINGS: Table<KafkaOptions, ConfigError> = Table::new(|| vec
     // The name is Kafka Connect's, because `connections.max.idle.ms` without a prefix is the broker's setting.
     Row::new("producer.connections.max.idle.ms", idle_time(), "180000", field!(connections_max_idle),
         "the time after which the connector closes an unused connection to the cluster"),
+    Row::new("outbox.retention.ms", retention(), "-1", field!(outbox_retention),
+        "the age at which the process deletes published outbox rows"),
 ]);
 
 /// The length leaves room in a topic's 249 characters for a system id, a database OID and a slot name. A final digit
@@ -63,6 +66,13 @@ fn transaction_timeout() -> Parser<Duration> {
     within::<u64>(1000, i32::MAX.into()).kind(Int).expecting("1000 or more").reporting("1000 to 2147483647").duration(1)
 }
 
+fn retention() -> Parser<Option<Duration>> {
+    Parser::new(Long, "1000 or more, or -1 for never", |text| match text.trim().parse::<i64>().ok()? {
+        -1 => Some(None),
+        millis => (millis >= 1000).then(|| Some(Duration::from_millis(millis.unsigned_abs()))),
+    })
+}
+
 /// Java clients disable the timeout with -1, and librdkafka with 0.
 fn idle_time() -> Parser<Option<Duration>> {
     Parser::new(Long, "milliseconds, or -1 for never", |text| if text == "-1" { Some(0) } else { text.parse().ok() })
@@ -77,6 +87,7 @@ impl Default for KafkaOptions {
             transaction_timeout: Duration::ZERO,
             connections_max_idle: None,
             leadership: None,
+            outbox_retention: None,
             schedule: ScheduleOptions::default(),
         })
     }

@@ -38,7 +38,7 @@ impl ConnectorConfig {
 
     /// Whether only a connector with `capture=outbox` has this option.
     pub fn is_outbox_option(name: &str) -> bool {
-        ["message.prefix", "snapshot", router::OPERATION_NAME].contains(&name)
+        ["message.prefix", "outbox.retention.ms", "snapshot", router::OPERATION_NAME].contains(&name)
             || source::POLLING.find(name).is_some()
             || schedule::SETTINGS.find(name).is_some()
             || router::SETTINGS.find(name).is_some()

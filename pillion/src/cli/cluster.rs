@@ -59,6 +59,18 @@ impl ClusterFlags {
         self.resolve()?.connect().await
     }
 
+    /// As [`Self::resolve`], but a configuration's address takes the place of the current profile and the default.
+    /// Returns `None` if an address or a profile is given.
+    pub(super) fn resolve_at(&self, servers: Vec<String>) -> Result<Option<Cluster>> {
+        let variables = ["PILLION_BOOTSTRAP", "PILLION_PROFILE"].map(variable);
+        if variables.iter().chain([&self.bootstrap, &self.profile]).any(Option::is_some) {
+            return Ok(None);
+        }
+        let (security, request_timeout) = (self.security.read(None, &servers.join(","))?, self.timeout);
+        let config = ClientConfig { bootstrap_servers: servers, security, request_timeout, ..ClientConfig::default() };
+        Ok(Some(Cluster { config, profile: None, retries: self.retry }))
+    }
+
     /// Combines flags, environment and profile. The current profile applies only when no address is given, and
     /// `PILLION_PROFILE` only without `-b`, so that credentials do not go to another cluster by accident.
     pub(super) fn resolve(&self) -> Result<Cluster> {

@@ -1,17 +1,17 @@
 //! The flags with which a command reaches a connector's or a subscription's cluster in another way than configured.
-//!
-//! One that runs beside a secured broker has no credentials that another process could use.
 
+use std::io::Write;
 use std::path::PathBuf;
+use std::sync::Once;
 
 use anyhow::Result;
-use clap::Args;
+use clap::{Args, FromArgMatches};
 use pillion_client::SecurityConfig;
 
-use super::cluster::BOOTSTRAP_ALIASES;
+use super::cluster::{BOOTSTRAP_ALIASES, Cluster, ClusterFlags};
 use super::profile::store::Profiles;
 use super::security;
-use crate::config::{self, Layers};
+use crate::config::{self, Configuration, Layers, Process};
 
 #[derive(Debug, Args)]
 pub(super) struct AccessFlags {
@@ -27,6 +27,15 @@ pub(super) struct AccessFlags {
 }
 
 impl AccessFlags {
+    /// The cluster that these flags select in a command without a configuration, such as `pillion topic list`.
+    pub(super) fn unconfigured_cluster(&self) -> Result<Cluster> {
+        let file = self.command_config.as_ref().map(|path| path.to_string_lossy().into_owned());
+        let flags = [("bootstrap", &self.bootstrap), ("profile", &self.profile), ("command-config", &file)];
+        let flags = flags.iter().filter_map(|(name, value)| Some(format!("--{name}={}", value.as_ref()?)));
+        let command = ClusterFlags::augment_args(clap::Command::new("pillion").no_binary_name(true));
+        ClusterFlags::from_arg_matches(&command.try_get_matches_from(flags)?)?.resolve()
+    }
+
     /// Sets the top-level keys.
     pub(super) fn add_to(&self, layers: &mut Layers) -> Result<()> {
         if let Some(name) = &self.profile {
@@ -38,6 +47,14 @@ impl AccessFlags {
             layers.add_flag("--bootstrap", config::BOOTSTRAP_SERVERS, bootstrap.clone());
         }
         Ok(())
+    }
+
+    /// Points a client without `bootstrap.servers` at the process's broker.
+    pub(super) fn direct(&self, process: &Process, servers: &mut Vec<String>, security: &mut SecurityConfig) {
+        match process.first_address() {
+            Some(address) if self.command_config.is_some() => *servers = vec![address.to_owned()],
+            _ => direct(process, servers, security),
+        }
     }
 
     /// Replaces credentials and addresses with those of the profile or the file. A section overrides the top-level keys,
@@ -71,4 +88,23 @@ impl AccessFlags {
         }
         Ok(())
     }
+}
+
+/// [`Process::direct`], with a warning if it finds no credentials.
+pub(super) fn direct(process: &Process, servers: &mut Vec<String>, security: &mut SecurityConfig) {
+    static WARNED: Once = Once::new();
+    if !process.direct(servers, security) {
+        let warning = "the broker is secured, and its settings have no credentials that this command can use; pass \
+                       --command-config FILE or --profile NAME";
+        WARNED.call_once(|| drop(writeln!(std::io::stderr(), "warning: {warning}")));
+    }
+}
+
+/// The addresses and credentials of the connectors without `bootstrap.servers`.
+pub(super) fn of_own_connectors(
+    all: &mut Configuration,
+) -> impl Iterator<Item = (&mut Vec<String>, &mut SecurityConfig)> {
+    let plain = all.connector.as_mut().filter(|_| !all.is_bootstrap_given);
+    let named = all.named_connectors.iter_mut().filter(|it| !it.is_bootstrap_given).map(|it| &mut it.config);
+    plain.into_iter().chain(named).map(|config| (&mut config.bootstrap_servers, &mut config.security))
 }

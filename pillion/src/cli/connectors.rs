@@ -8,9 +8,9 @@ use clap::Args;
 use pillion_cdc::internal::subscription::SubscriptionConfig;
 use pillion_cdc::{ConnectorConfig, PostgresUrl};
 
-use super::cluster_access::AccessFlags;
+use super::cluster_access::{AccessFlags, of_own_connectors};
 use super::flags::{ConfigurationFlags, SourceFlags};
-use crate::config::{Configuration, Layers, Parts};
+use crate::config::{Configuration, Layers, Parts, Process};
 
 /// The database, the cluster and the settings of one connector or several.
 #[derive(Debug, Args)]
@@ -47,7 +47,19 @@ impl ConnectorsFlags {
     /// The connectors that are meant and, without `--connector`, the subscriptions. One of the lists may be empty.
     pub(super) fn with_subscriptions(&self) -> Result<(Vec<Chosen>, Vec<SubscriptionConfig>)> {
         let layers = self.layers(|layers| self.source.add_to(layers));
-        Ok((self.read(&self.source)?, super::subscription::with_access(layers, &self.access)?))
+        Ok((self.read(&self.source)?, super::subscription::with_access(layers, &self.access, &self.process())?))
+    }
+
+    /// As [`Self::all`], but none if the command was given no configuration and no database.
+    pub(super) fn configured(&self) -> Result<Vec<Chosen>> {
+        let is_named = !self.configuration.config.is_empty() || self.source.connector.is_some();
+        let has_database = self.layers(|layers| self.source.add_to(layers)).has("postgres.url");
+        if is_named || has_database { self.all() } else { Ok(Vec::new()) }
+    }
+
+    /// The cluster for a command that found no connector.
+    pub(super) fn cluster_without_connector(&self) -> Result<super::cluster::Cluster> {
+        self.access.unconfigured_cluster()
     }
 
     /// Those that are meant and read an outbox, one at least.
@@ -78,7 +90,12 @@ impl ConnectorsFlags {
 
     /// The settings, including those that are not the connectors'.
     pub(super) fn layers(&self, add_flags: impl FnOnce(&mut Layers)) -> Layers {
-        self.configuration.layers(Parts { broker: false, connector: true }, add_flags)
+        self.configuration.command_layers(add_flags)
+    }
+
+    /// The process that runs these connectors.
+    pub(super) fn process(&self) -> Process {
+        self.configuration.process()
     }
 
     fn read(&self, source: &SourceFlags) -> Result<Vec<Chosen>> {
@@ -88,7 +105,9 @@ impl ConnectorsFlags {
         if !self.has_warned.replace(true) {
             print_warnings(&layers)?;
         }
-        let configuration = Configuration::read(layers, parts)?;
+        let (mut configuration, process) = (Configuration::read(layers, parts)?, self.process());
+        of_own_connectors(&mut configuration)
+            .for_each(|(servers, security)| self.access.direct(&process, servers, security));
         let plain = self.source.connector.clone().unwrap_or_else(|| "default".to_owned());
         let mut chosen = listed(configuration, plain);
         self.access

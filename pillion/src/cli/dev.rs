@@ -128,11 +128,11 @@ impl Arguments {
                 sidecar.show_traces(traces);
             }
             let serving = async {
-                until(|| repair.has_started()).await;
+                until(|| sidecar.is_on_hold() || repair.has_started()).await;
                 sidecar.announce()?;
                 let example = banner::example(&url, repair.first_connector().context("no connector is configured")?);
                 banner::print(&sidecar, &url, &example, traces.as_ref(), is_secured)?;
-                repair.run(&mut sidecar).await
+                if sidecar.is_on_hold() { sidecar.ended().await } else { repair.run(&mut sidecar).await }
             };
             let outcome = tokio::select! {
                 () = stop.cancelled() => Ok(()),
@@ -177,7 +177,7 @@ impl Arguments {
         });
         let sidecar = Sidecar::start(configuration).await?;
         let start = |(subscription, table)| DevSubscription::start(subscription, is_implicit, table, &sidecar);
-        let subscriptions = local.into_iter().zip(tables).map(start).collect();
+        let subscriptions = local.into_iter().zip(tables).filter(|_| !sidecar.is_on_hold()).map(start).collect();
         Ok((sidecar, Repair::new(database, connectors, subscriptions), is_secured))
     }
 

@@ -5,16 +5,17 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use pillion_cdc::ReplicaSetTable;
 use pillion_cdc::checks::{self, Finding, Verdict};
+use pillion_cdc::{ConnectorConfig, ReplicaSetTable};
 use serde_json::{Value, json};
 
 use super::connectors::ConnectorsFlags;
 use super::flags::ReplicaSetFlags;
 use super::process::{self, Kind};
+use super::status::condition;
 use super::subscription::Inspection;
 use super::text::{row, without_library_terms, write_columns};
-use crate::config::{BACKUP_URL, CLUSTER_POSTGRES, Layers};
+use crate::config::{BACKUP_URL, CLUSTER_POSTGRES, Layers, Process};
 
 const ARBITER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The start of the error for a configuration whose only problem is that it has no connector.
@@ -30,7 +31,7 @@ Examples:
   pillion doctor --postgres URL -b 127.0.0.1:9092
   pillion doctor --config pillion.toml                 check every connector and subscription
   pillion doctor --config pillion.toml --json          for a deployment pipeline
-  pillion doctor --config pillion.toml --command-config client.properties   a secured broker
+  pillion doctor --config pillion.toml --command-config client.properties   as another user
   pillion doctor --cluster URL                         check a replica set's database
 
 Doctor changes nothing and does not disturb a running connector. It checks the database even if
@@ -57,6 +58,7 @@ impl Arguments {
             }
             chosen => chosen?,
         };
+        let running = self.connectors.process();
         process::run(Kind::Tool, async {
             let (mut examined, has_several) =
                 (Vec::with_capacity(chosen.len()), chosen.len() + subscriptions.len() > 1);
@@ -65,15 +67,11 @@ impl Arguments {
                     let blank = if examined.is_empty() { "" } else { "\n" };
                     writeln!(std::io::stdout(), "{blank}connector {}", one.name)?;
                 }
-                let findings = match self.json {
-                    true => checks::examine(&one.config).await,
-                    false => checks::examine_with(&one.config, &|found| print(&line(found))).await,
-                };
-                examined.push((json!({ "connector": one.name }), findings.iter().map(line).collect::<Vec<_>>()));
+                examined.push((json!({ "connector": one.name }), of_connector(&one.config, &running, self.json).await));
             }
             for config in subscriptions {
                 let name = config.name.clone();
-                let lines = Inspection::of(config).await.findings();
+                let lines = Inspection::of(config, &running).await.findings();
                 if !self.json {
                     writeln!(std::io::stdout(), "{}subscription {name}", if examined.is_empty() { "" } else { "\n" })?;
                     lines.iter().for_each(print);
@@ -103,6 +101,26 @@ impl Arguments {
             }
         })
     }
+}
+
+/// Prints each finding as soon as it is known, unless `is_json`.
+async fn of_connector(config: &ConnectorConfig, process: &Process, is_json: bool) -> Vec<Line> {
+    let show = |line: &Line| {
+        if !is_json {
+            print(line)
+        }
+    };
+    let mut lines: Vec<_> = checks::examine_with(config, &|found| show(&line(found))).await.iter().map(line).collect();
+    let failed: Vec<_> = lines.iter().filter(|line| line.1 == Verdict::Failed).collect();
+    if failed.iter().any(|line| line.0 == checks::Check::Connection.name()) {
+        return lines;
+    }
+    // A failed check of the database already says why it does not run.
+    let is_explained = failed.iter().any(|line| line.0 != checks::Check::Broker.name());
+    let condition =
+        condition::of_connector(config, process).await.filter(|it| !is_explained || it.0 == Verdict::Failed);
+    lines.extend(condition.map(|(verdict, message)| ("connector", verdict, message)).inspect(show));
+    lines
 }
 
 /// The findings about the replica set and the backups.

@@ -6,7 +6,9 @@ use anyhow::Result;
 use clap::{Arg, Args};
 
 use super::cluster::BOOTSTRAP_ALIASES;
-use crate::config::{self, Configuration, Layers, Parts};
+use crate::config::{self, Configuration, Layers, Parts, Process};
+
+const EVERYTHING: Parts = Parts { broker: true, connector: true };
 
 /// The values of `--capture`.
 pub(super) const CAPTURE_KINDS: [&str; 2] = ["outbox", "tables"];
@@ -31,6 +33,20 @@ impl ConfigurationFlags {
 
     /// The layers, values not looked at yet.
     pub(super) fn layers(&self, parts: Parts, add_flags: impl FnOnce(&mut Layers)) -> Layers {
+        self.layers_accepting(parts, parts, add_flags)
+    }
+
+    /// The layers for a command beside the process, which takes the same `--set` flags as the process.
+    pub(super) fn command_layers(&self, add_flags: impl FnOnce(&mut Layers)) -> Layers {
+        self.layers_accepting(Parts { broker: false, connector: true }, EVERYTHING, add_flags)
+    }
+
+    /// The process that runs with these settings.
+    pub(super) fn process(&self) -> Process {
+        Process::of(&self.layers(EVERYTHING, |_| {}))
+    }
+
+    fn layers_accepting(&self, parts: Parts, accepted: Parts, add_flags: impl FnOnce(&mut Layers)) -> Layers {
         let mut layers = Layers::default();
         for path in &self.config {
             layers.add_file(path);
@@ -38,7 +54,7 @@ impl ConfigurationFlags {
         let variables = layers.decode_environment(std::env::vars_os());
         layers.add_environment(variables.iter().cloned());
         for assignment in &self.set {
-            layers.add_set(assignment, &parts.list());
+            layers.add_set(assignment, &accepted.list());
         }
         add_flags(&mut layers);
         if parts.broker {

@@ -154,6 +154,9 @@ The password of {admin} is in {users} and in the settings for Java and librdkafk
 Start the broker:
   pillion broker --config {server}
 
+Or add the file to your own settings:
+  pillion run --config pillion.toml --config {server}
+
 Connect as {admin}, and add a user:
   pillion profile set secure --command-config {java}
   pillion user create alice --generate --profile secure

@@ -8,6 +8,8 @@
 //! What a cluster of Kafka's cannot tell (memory, uptime, last errors) comes from the console of a pillion beside it, and
 //! only if that is the same cluster.
 
+pub(super) mod condition;
+pub(super) mod configured;
 mod console;
 mod document;
 mod look;
@@ -19,18 +21,17 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Args;
-use pillion_cdc::ConnectorConfig;
-use pillion_client::{Client, SecurityConfig};
+use pillion_client::Client;
 use tokio_util::sync::CancellationToken;
 
+use self::configured::Configured;
 use self::console::ConsoleAccess;
 use self::look::Look;
 use self::rates::Rates;
-use super::cluster::{Cluster, ClusterFlags, console_address};
+use super::cluster::{ClusterFlags, console_address};
 use super::duration;
 use super::flags::{ConfigurationFlags, SourceFlags};
 use super::process::{self, Kind};
-use crate::config::{self, Parts};
 use crate::signals;
 
 /// Show an overview of brokers, disks, topics, groups, connectors and subscriptions
@@ -62,7 +63,7 @@ pub(super) struct Arguments {
     #[arg(short = 'J', long)]
     json: bool,
     /// Address of pillion's web console (ui.listen). If it has a login, the cluster's user and password are used
-    /// [default: 127.0.0.1:9180]
+    /// [default: ui.listen, or 127.0.0.1:9180]
     #[arg(long, value_name = "HOST[:PORT]", value_parser = console_address)]
     console: Option<String>,
     #[command(flatten)]
@@ -78,15 +79,22 @@ const FIRST_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Arguments {
     pub(super) fn execute(self) -> Result<()> {
-        let mut cluster = self.cluster.resolve()?;
+        let (configured, mut cluster) = Configured::read(&self.cluster, &self.source, &self.configuration)?;
         cluster.retries |= self.watch;
-        let connectors = self.connectors(&cluster)?;
+        let address = self.console.clone().or(configured.process.console.clone());
+        let console = ConsoleAccess::new(self.console.as_deref(), &cluster.config).at(address);
         process::run(Kind::Tool, async {
             let stop = signals::stop_on_signal()?;
-            let client = cluster.connect().await?;
-            let shown = self
-                .show(&client, &connectors, &ConsoleAccess::new(self.console.as_deref(), &cluster.config), &stop)
-                .await;
+            let client = match cluster.connect().await {
+                Ok(client) => client,
+                Err(error) => {
+                    for problem in configured.problems(None, true).await {
+                        writeln!(std::io::stderr(), "{}", super::text::escaped(&problem))?;
+                    }
+                    return Err(error);
+                }
+            };
+            let shown = self.show(&client, &configured, &console, &stop).await;
             client.shutdown().await;
             shown
         })
@@ -95,10 +103,11 @@ impl Arguments {
     async fn show(
         &self,
         client: &Client,
-        connectors: &[(String, ConnectorConfig)],
+        configured: &Configured,
         console: &ConsoleAccess,
         stop: &CancellationToken,
     ) -> Result<()> {
+        let connectors = &configured.connectors;
         let mut before = Look::take(client, connectors, console).await?;
         let mut interval = FIRST_INTERVAL;
         loop {
@@ -106,10 +115,11 @@ impl Arguments {
                 () = stop.cancelled() => return Ok(()),
                 () = tokio::time::sleep(interval) => {}
             }
-            let now = tokio::select! {
+            let mut now = tokio::select! {
                 () = stop.cancelled() => return Ok(()),
                 look = Look::take(client, connectors, console) => look?,
             };
+            now.problems = configured.problems(Some(&now), !self.watch).await;
             self.write(&now, &Rates::between(&before, &now))?;
             if !self.watch {
                 return Ok(());
@@ -135,34 +145,5 @@ impl Arguments {
         let mut stdout = std::io::stdout().lock();
         stdout.write_all(&text)?;
         Ok(stdout.flush()?)
-    }
-
-    /// The connectors that flags or a file name, by name; none where no database is named.
-    fn connectors(&self, cluster: &Cluster) -> Result<Vec<(String, ConnectorConfig)>> {
-        if self.source.postgres.is_none() && self.configuration.config.is_empty() && self.configuration.set.is_empty() {
-            return Ok(Vec::new());
-        }
-        let parts = Parts { broker: false, connector: true };
-        let configuration = self.configuration.read(parts, |layers| {
-            layers.add_default(config::POSTGRES_URL, config::NO_DATABASE);
-            self.source.add_to(layers);
-            if !layers.has(config::BOOTSTRAP_SERVERS) {
-                layers.add_flag("--bootstrap", config::BOOTSTRAP_SERVERS, cluster.config.bootstrap_servers.join(","));
-            }
-        })?;
-        let nowhere: Option<pillion_cdc::PostgresUrl> = config::NO_DATABASE.parse().ok();
-        let plain = configuration.connector.map(|config| ("default".to_owned(), config));
-        let named = configuration.named_connectors.into_iter().map(|named| (named.name, named.config));
-        let all = plain.into_iter().chain(named).map(|(name, mut config)| {
-            if config.bootstrap_servers == cluster.config.bootstrap_servers
-                && config.security == SecurityConfig::default()
-            {
-                config.security = cluster.config.security.clone();
-            }
-            (name, config)
-        });
-        Ok(all
-            .filter(|(_, config)| Some(config.postgres.to_string()) != nowhere.as_ref().map(ToString::to_string))
-            .collect())
     }
 }

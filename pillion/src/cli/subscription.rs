@@ -12,7 +12,7 @@ use pillion_cdc::internal::subscription::SubscriptionConfig;
 use super::cluster_access::AccessFlags;
 use super::flags::ConfigurationFlags;
 use super::process::{self, Kind};
-use crate::config::{self, Layers, Parts};
+use crate::config::{self, Layers, Process, Subscription};
 
 pub(super) use status::Inspection;
 
@@ -78,7 +78,7 @@ impl Arguments {
 impl CommonFlags {
     /// The settings of one subscription, or of all.
     fn layers(&self, name: Option<&str>) -> Layers {
-        self.configuration.layers(Parts { broker: false, connector: true }, |layers| {
+        self.configuration.command_layers(|layers| {
             name.into_iter().for_each(|name| layers.select_subscription(name));
             let prefix = name.map(|name| format!("subscription.{name}.")).unwrap_or_default();
             for (flag, key, value) in
@@ -90,14 +90,24 @@ impl CommonFlags {
     }
 
     fn one(&self, name: &str) -> Result<SubscriptionConfig> {
-        only(config::subscriptions(self.layers(Some(name)))?)
+        only(config::subscriptions(self.layers(Some(name)))?.into_iter().map(|it| it.config).collect())
     }
 }
 
 /// The subscriptions of `layers`, for a command that also reads their cluster.
-pub(super) fn with_access(mut layers: Layers, access: &AccessFlags) -> Result<Vec<SubscriptionConfig>> {
+pub(super) fn with_access(
+    mut layers: Layers,
+    access: &AccessFlags,
+    process: &Process,
+) -> Result<Vec<SubscriptionConfig>> {
     access.add_to(&mut layers)?;
-    let mut all = config::subscriptions(layers)?;
+    let mut all = Vec::new();
+    for Subscription { mut config, is_bootstrap_given } in config::subscriptions(layers)? {
+        if !is_bootstrap_given {
+            access.direct(process, &mut config.bootstrap_servers, &mut config.security);
+        }
+        all.push(config);
+    }
     access.replace(all.iter_mut().map(|config| (&mut config.bootstrap_servers, &mut config.security)))?;
     Ok(all)
 }

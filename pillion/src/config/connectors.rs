@@ -95,7 +95,7 @@ fn with_commit_interval(mut config: ConnectorConfig, settings: &Settings, has_br
 }
 
 /// The plain keys without those that are only there for a named connector of the other kind to inherit.
-fn own_plain_keys(plain: &Settings, named: &Named) -> Settings {
+pub(super) fn own_plain_keys(plain: &Settings, named: &Named) -> Settings {
     let has_tables = named::captures_tables(plain);
     let is_other_kind = |own: &Settings| own.contains_key(keys::CAPTURE) && named::captures_tables(own) != has_tables;
     let mut settings = plain.clone();

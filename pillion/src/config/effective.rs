@@ -33,7 +33,7 @@ pub(crate) struct EffectiveSetting {
 /// Every problem at once.
 pub(crate) fn effective(layers: Layers) -> Result<Vec<EffectiveSetting>, ConfigurationError> {
     let Said { plain, named, subscriptions, of_broker, .. } = layers.said();
-    let mut layers = layers;
+    let (process, mut layers) = (super::Process::of(&layers), layers);
     layers.add_default(keys::POSTGRES_URL, NO_DATABASE);
     let configuration = Configuration::read(layers, Parts { broker: true, connector: true })?;
     let broker_values = configuration.broker.as_ref().map(pillion_broker::BrokerConfig::settings).unwrap_or_default();
@@ -42,6 +42,8 @@ pub(crate) fn effective(layers: Layers) -> Result<Vec<EffectiveSetting>, Configu
         let setting = of_broker.get(key).or(plain.get(key));
         let from_broker = broker_values.iter().find(|(known, _)| *known == key).map(|(_, value)| value.clone());
         let shown = from_broker.or_else(|| shown(key, setting, configuration.connector.as_ref()));
+        let own_broker = process.first_address().filter(|_| key == keys::BOOTSTRAP_SERVERS);
+        let shown = shown.or(own_broker.map(str::to_owned));
         let applies = !named::is_for_other_kind(key, named::captures_tables(&plain));
         let value = shown.or_else(|| default.map(str::to_owned)).filter(|_| applies || setting.is_some());
         effective.push(EffectiveSetting { key: key.to_owned(), value, origin: origin_of(setting) });

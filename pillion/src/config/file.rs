@@ -35,6 +35,12 @@ pub(super) enum Format {
 pub(super) fn read(path: &Path) -> Result<(Format, String), String> {
     let name = path.display();
     let (text, is_unicode) = decode(path)?;
+    if is_env_file(&text) {
+        return Err(format!(
+            "{name} is an env file, which --config does not read; load it into the environment, for example with \
+             `docker run --env-file` or `set -a; . FILE`"
+        ));
+    }
     let extension = path.extension().unwrap_or_default();
     let has_extension = |wanted: &str| extension.eq_ignore_ascii_case(wanted);
     let is_json = text.trim_start().starts_with('{');
@@ -56,6 +62,14 @@ pub(super) fn read(path: &Path) -> Result<(Format, String), String> {
         }
     }
     Ok((if debezium::is_properties(&text) { Format::DebeziumProperties } else { Format::Kafka }, text))
+}
+
+/// Whether it has a `PILLION_*` variable, and no key in lower case.
+fn is_env_file(text: &str) -> bool {
+    let lines =
+        text.lines().map(|line| line.trim().trim_start_matches("export ")).filter(|line| !line.starts_with('#'));
+    let mut names = lines.filter_map(|line| Some(line.split_once('=')?.0));
+    names.clone().any(|name| name.starts_with("PILLION_")) && !names.any(|name| name.contains(char::is_lowercase))
 }
 
 /// Reads a properties file or a secret: UTF-8, UTF-16 with a byte order mark, or else ISO 8859-1, as Java does.

@@ -17,7 +17,7 @@ pub(super) use pillion_cdc::internal::DEFAULT_BOOTSTRAP;
 use pillion_cdc::internal::{capture_settings, connector_settings, is_mask};
 use pillion_settings::Description;
 
-pub(crate) use environment::{Variable, environment_name, variable, variable_suggestion};
+pub(crate) use environment::{Variable, environment_name, resembles_setting, variable, variable_suggestion};
 pub(super) use environment::{environment_names, mask_of_variable};
 
 /// Whom a key is for.

@@ -17,7 +17,7 @@ use super::named::{self, Named};
 use super::problem::PROBLEMS_MAX;
 use super::properties::{self, Pairs};
 use super::redaction::{self, Secrets};
-use super::{security, subscriptions, values};
+use super::{connectors, security, subscriptions, values};
 
 /// Where a value comes from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -269,6 +269,9 @@ impl Layers {
             Some(mut own) => {
                 self.selected = own.extract_if(.., |key, _| keys::listeners::is_shared(key)).collect();
                 self.said.plain = named::inherited(&self.said.plain, name, &own);
+            }
+            None if name == "default" => {
+                self.said.plain = connectors::own_plain_keys(&self.said.plain, &self.said.named)
             }
             None => {
                 let known: Vec<&str> = self.said.named.keys().map(String::as_str).collect();

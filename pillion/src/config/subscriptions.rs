@@ -20,11 +20,11 @@ pub(crate) struct Subscription {
 }
 
 /// The subscriptions for a command that does not run them. They need no topics, and other parts are not checked.
-pub(crate) fn for_command(layers: Layers) -> Result<Vec<SubscriptionConfig>, ConfigurationError> {
+pub(crate) fn for_command(layers: Layers) -> Result<Vec<Subscription>, ConfigurationError> {
     let secrets = layers.secrets();
     let (said, mut problems, _) = layers.into_parts();
     let all = said.subscriptions.iter().filter_map(|(name, own)| typed(name, &said.plain, own, &mut problems));
-    let all = all.map(|subscription| subscription.config).collect();
+    let all = all.collect();
     ConfigurationError::unless_none(problems.iter().map(|problem| secrets.message(problem)).collect())?;
     Ok(all)
 }

@@ -148,21 +148,34 @@ async fn the_developers_own_tables_are_left_alone() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_slot_with_unreadable_changes_is_skipped_once_the_cause_is_fixed() -> Result<()> {
+async fn the_rows_of_an_unreadable_slot_are_published_once_the_cause_is_fixed() -> Result<()> {
     let dev = Dev::start("").await?;
     assert_eq!(dev.received_after_timer().await?, "t");
     for mistake in [
         "alter table outbox rename aggregateid to key; insert into outbox values (gen_random_uuid(), 'order', '1', 'Placed');
         alter table outbox rename key to aggregateid",
-        "drop publication pillion_outbox; delete from outbox; create publication pillion_outbox for table outbox",
+        "drop publication pillion_outbox; insert into outbox values (gen_random_uuid(), 'order', '1', 'Placed');
+        create publication pillion_outbox for table outbox",
     ] {
-        let skips = || dev.running.log().matches("skips to the present").count();
+        let skips = || dev.running.log().matches("were published from the table").count();
         let before = skips();
         dev.sql(mistake).await?;
         wait_for(mistake, || async { Ok((skips() > before).then_some(())) }).await.with_context(|| dev.running.log())?;
-        assert_eq!(dev.received_after_timer().await?, "t");
+        assert_eq!(dev.received_after_timer().await?, "1t");
     }
+    assert!(dev.running.cli("outbox audit --postgres").arg(&dev.url).succeed().await?.contains("5 delivered"));
+    assert!(!dev.running.log().contains("on request"));
     dev.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_directory_starts_no_subscription() -> Result<()> {
+    let dev = Dev::start("--no-subscription").await?;
+    std::fs::write(dev.directory.path().join("broker/restored.json"), r#"{"history":"h","number":1,"slots":[]}"#)?;
+    let mut dev = dev.restart("").await?;
+    assert!(dev.client.query("select from received_events", &[]).await.is_err());
+    assert!(dev.running.get("/api/overview").await?.text.contains(r#""subscriptions":[]"#));
+    dev.running.terminate().await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,5 +1,6 @@
 //! `pillion doctor`: everything that can be looked at beforehand, in the order in which one depends on another.
 
+pub(crate) mod activity;
 mod advice;
 mod broker;
 mod captured;

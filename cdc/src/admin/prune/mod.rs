@@ -10,6 +10,7 @@
 //! Each batch is a transaction of its own, and a partition that is dropped too: whatever ends the command, what is done
 //! is done, and running it again goes on.
 
+pub(crate) mod retention;
 mod rows;
 mod whole_partitions;
 
@@ -60,12 +61,14 @@ struct Rule {
     cutoff: String,
     coverage: Coverage,
     is_polled: bool,
+    /// SQL: a further condition for removing a row. Never NULL.
+    only: String,
 }
 
 impl Rule {
     /// SQL: whether a row of `member` is published. Never NULL.
     fn is_published(&self, table: &OutboxTable, member: &Member) -> String {
-        let mut condition = format!("({} and {}", self.coverage.condition(), member.row_filter());
+        let mut condition = format!("({} and {} and {}", self.coverage.condition(), member.row_filter(), self.only);
         // The stream lacks the rows that a child got before it was added to the publication.
         let added_by = |member: &Member| member.published.as_ref()?.added_by;
         if let Some(added) = added_by(member).filter(|added| !self.is_polled && Some(*added) != added_by(table.root()))
@@ -93,6 +96,14 @@ async fn in_transaction<T, E: From<tokio_postgres::Error>>(
 /// # Errors
 /// [`PruneError`]; what was removed before stays removed.
 pub async fn prune(config: &ConnectorConfig, options: &PruneOptions) -> Result<Vec<Pruned>, PruneError> {
+    prune_where(config, options, "true".to_owned()).await
+}
+
+async fn prune_where(
+    config: &ConnectorConfig,
+    options: &PruneOptions,
+    only: String,
+) -> Result<Vec<Pruned>, PruneError> {
     if config.capture.is_enabled() {
         return Err(PruneError::OtherHistory("that of a connector with capture=tables, which has no outbox"));
     }
@@ -109,7 +120,7 @@ pub async fn prune(config: &ConnectorConfig, options: &PruneOptions) -> Result<V
         (false, false) => Coverage::caught_up(&control, &config.slot, options.wait).await?,
     };
     // Checked again: the tables or the publication may have changed during the wait.
-    let (catalog, rule) = (checked_catalog(&control, config).await?, Rule { cutoff, coverage, is_polled });
+    let (catalog, rule) = (checked_catalog(&control, config).await?, Rule { cutoff, coverage, is_polled, only });
     let mut pruned = Vec::with_capacity(catalog.tables.len());
     for table in &catalog.tables {
         pruned.push(prune_table(client, table, config, &rule, options).await?);

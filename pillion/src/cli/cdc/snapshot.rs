@@ -77,7 +77,7 @@ pub(super) fn table_connector(
     tables: &[TableName],
 ) -> Result<ConnectorConfig> {
     let parts = Parts { broker: false, connector: true };
-    let layers = configuration.layers(parts, |layers| {
+    let layers = configuration.command_layers(|layers| {
         source.add_to(layers);
         if configuration.config.is_empty() {
             let list = tables.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
@@ -86,7 +86,11 @@ pub(super) fn table_connector(
         }
     });
     print_warnings(&layers)?;
-    let mut chosen = listed(Configuration::read(layers, parts)?, "default".to_owned());
+    let (mut read, process) = (Configuration::read(layers, parts)?, configuration.process());
+    for (servers, security) in crate::cli::cluster_access::of_own_connectors(&mut read) {
+        process.direct(servers, security);
+    }
+    let mut chosen = listed(read, "default".to_owned());
     chosen.retain(|one| one.config.capture.is_enabled());
     if chosen.is_empty() {
         bail!(

@@ -66,6 +66,16 @@ impl Database {
         Ok(self.client.query_one(query, &[]).await?.try_get(0)?)
     }
 
+    /// Keeps writers out of a publication's tables until the result is dropped.
+    pub(super) async fn lock_tables(&self, publication: &str) -> Result<Self> {
+        let query =
+            "SELECT concat('BEGIN;', string_agg(format('LOCK %I.%I IN SHARE MODE', schemaname, tablename), ';'))
+            FROM pg_publication_tables WHERE pubname = $1";
+        let session = Self::connect(&self.url).await?;
+        session.client.batch_execute(self.client.query_one(query, &[&publication]).await?.try_get(0)?).await?;
+        Ok(session)
+    }
+
     pub(super) async fn advance_slot(&self, slot: &str) -> Result<()> {
         self.client.execute("SELECT FROM pg_replication_slot_advance($1, pg_current_wal_lsn())", &[&slot]).await?;
         Ok(())

@@ -5,6 +5,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use pillion_cdc::{ConnectorConfig, PostgresUrl};
 use pillion_client::{ClientConfig, SecurityConfig};
 use pillion_console::ConsoleConfig;
 use pillion_console::internal::{Backups, CapturedTable, Pause, Schedule, Subscription};
@@ -78,6 +79,13 @@ pub(super) struct Broker {
 pub(super) struct Connector {
     pub(super) name: String,
     pub(super) state: String,
+    #[serde(default)]
+    database: String,
+    #[serde(default)]
+    pub(super) slot_name: String,
+    pub(super) lag_bytes: Option<u64>,
+    pub(super) retained_bytes: Option<u64>,
+    pub(super) prune_error: Option<String>,
     /// `outbox` or `tables`; earlier releases do not send it.
     capture: Option<String>,
     pub(super) published: u64,
@@ -88,7 +96,20 @@ pub(super) struct Connector {
     pub(super) suspended_since_ms: Option<i64>,
 }
 
+/// Whether a URL that the console shows names this database, for any user.
+pub(super) fn is_database(shown: &str, url: &PostgresUrl) -> bool {
+    shown.rsplit('@').next() == url.to_string().rsplit('@').next()
+}
+
 impl Connector {
+    pub(super) fn is(&self, config: &ConnectorConfig) -> bool {
+        self.slot_name == config.slot && is_database(&self.database, &config.postgres)
+    }
+
+    pub(super) fn shown_state(&self) -> String {
+        if self.paused.is_some() || self.suspended_since_ms.is_some() { "paused" } else { &self.state }.to_owned()
+    }
+
     pub(super) fn captures_tables(&self) -> bool {
         self.capture.as_deref() == Some("tables")
     }
@@ -96,7 +117,7 @@ impl Connector {
 
 /// The console to ask, and the user to log in as.
 pub(super) struct ConsoleAccess {
-    address: String,
+    address: Option<String>,
     /// The cluster's settings, if its password may be sent to this console.
     security: Option<SecurityConfig>,
 }
@@ -107,18 +128,28 @@ impl ConsoleAccess {
     pub(super) fn new(address: Option<&str>, cluster: &ClientConfig) -> Self {
         let is_related = address.is_some() || cluster.bootstrap_servers.iter().all(|server| is_loopback(server));
         let security = Some(cluster.security.clone()).filter(|_| is_related);
-        Self { address: address.unwrap_or(ConsoleConfig::DEFAULT_LISTEN).to_owned(), security }
+        Self { address: Some(address.unwrap_or(ConsoleConfig::DEFAULT_LISTEN).to_owned()), security }
+    }
+
+    /// The same for the console of `ui.listen`, if there is one.
+    pub(super) fn at(self, address: Option<String>) -> Self {
+        Self { address, ..self }
+    }
+
+    pub(super) async fn overview(&self) -> Option<Overview> {
+        read(&self.get("/api/overview").await?)
     }
 
     /// The password is sent only on request, and only over TLS or loopback.
     async fn get(&self, path: &str) -> Option<HttpAnswer> {
-        let answer = http_exchange::get(&self.address, path, PATIENCE).await.ok()?;
+        let address = self.address.as_ref()?;
+        let answer = http_exchange::get(address, path, PATIENCE).await.ok()?;
         let is_tls = match answer.status {
             UPGRADE_REQUIRED => true,
-            UNAUTHORIZED if is_loopback(&self.address) => false,
+            UNAUTHORIZED if is_loopback(address) => false,
             _ => return Some(answer),
         };
-        http_exchange::get_as(&self.address, path, self.security.as_ref()?, is_tls, PATIENCE).await.ok()
+        http_exchange::get_as(address, path, self.security.as_ref()?, is_tls, PATIENCE).await.ok()
     }
 }
 
@@ -128,8 +159,7 @@ fn is_loopback(address: &str) -> bool {
 
 /// Asks the console; `None` when nothing answers that can be understood, or it is another cluster's.
 pub(super) async fn ask(console: &ConsoleAccess, cluster_id: &str) -> Option<Overview> {
-    let answer = console.get("/api/overview").await?;
-    let mut overview: Overview = read(&answer)?;
+    let mut overview = console.overview().await?;
     let is_same_cluster = match &overview.broker {
         Some(broker) => broker.cluster_id == cluster_id,
         // `pillion cdc` has no broker, and describes the cluster that it uses.

@@ -36,6 +36,7 @@ pub(super) fn document(look: &Look, rates: &Rates) -> Value {
             "receivedBytesPerSecond": rates.network.map(|(received, _)| received),
             "sentBytesPerSecond": rates.network.map(|(_, sent)| sent),
             "cores": rates.cpu,
+            "connectorStates": console.connectors.iter().map(|it| (&it.name, it.shown_state())).collect::<BTreeMap<_, _>>(),
             "pausedConnectors": paused.map(|connector| &connector.name).collect::<Vec<_>>(),
         })
     });
@@ -49,6 +50,7 @@ pub(super) fn document(look: &Look, rates: &Rates) -> Value {
         "groups": look.groups.iter().map(|lag| group(lag, rates)).collect::<Vec<_>>(),
         "groupsLeftOut": look.groups_left_out,
         "connectors": look.connectors.iter().map(|one| connector(one, look, rates)).collect::<Vec<_>>(),
+        "problems": look.problems,
         "backups": look.console.as_ref().map(|console| &console.backups),
         "subscriptions": look.console.as_ref().map(|console| &console.subscriptions),
         "schedules": look.console.as_ref().map(|console| console.schedules().collect::<BTreeMap<_, _>>()),
@@ -94,6 +96,7 @@ fn connector(connector: &Connector, look: &Look, rates: &Rates) -> Value {
         "state": known.map(|known| &known.state),
         "paused": known.and_then(|known| known.paused.as_ref()),
         "lastError": known.and_then(|known| known.last_error.as_ref()),
+        "pruneError": known.and_then(|known| known.prune_error.as_ref()),
         "rowsPerSecond": known.and(rates.published.get(&connector.name)),
         "slot": connector.config.slot,
         "holder": holder,
@@ -103,6 +106,7 @@ fn connector(connector: &Connector, look: &Look, rates: &Rates) -> Value {
         "lagSeconds": slot.and_then(|slot| slot.lag).map(|lag| lag.as_secs_f64()),
         "retainedBytes": slot.and_then(|slot| slot.retained_bytes),
         "walStatus": slot.map(|slot| &slot.wal_status),
+        "openDeadLetters": connector.open_letters,
         "deadLetters": cluster.and_then(Result::ok).map(|cluster| cluster.dead_letters),
         "error": connector.health.as_ref().err().or(cluster.and_then(Result::err)),
     })

@@ -25,6 +25,8 @@ pub(super) struct Look {
     pub(super) groups_left_out: usize,
     pub(super) connectors: Vec<Connector>,
     pub(super) console: Option<Overview>,
+    /// The connectors and subscriptions that do not run, as far as the console does not report them.
+    pub(super) problems: Vec<String>,
 }
 
 /// A topic.
@@ -47,6 +49,7 @@ pub(super) struct Connector {
     pub(super) name: String,
     pub(super) config: ConnectorConfig,
     pub(super) health: Result<Health, String>,
+    pub(super) open_letters: Option<u64>,
 }
 
 impl Look {
@@ -90,7 +93,17 @@ impl Look {
             }
             asked.push(connector);
         }
-        Ok(Self { at, cluster, directories, topics, groups, groups_left_out, connectors: asked, console })
+        Ok(Self {
+            at,
+            cluster,
+            directories,
+            topics,
+            groups,
+            groups_left_out,
+            connectors: asked,
+            console,
+            problems: Vec::new(),
+        })
     }
 
     /// What the console reports for the connector of the same name and kind.
@@ -103,7 +116,11 @@ impl Look {
 impl Connector {
     async fn ask(name: &str, config: ConnectorConfig) -> Self {
         let health = outbox::health(&config).await.map_err(|error| format!("{:#}", anyhow::Error::new(error)));
-        Self { name: name.to_owned(), config, health }
+        let open_letters = match &health {
+            Ok(health) => crate::cli::dead_letter::open_letters(&config, health).await,
+            Err(_) => None,
+        };
+        Self { name: name.to_owned(), config, health, open_letters }
     }
 }
 

@@ -151,7 +151,14 @@ fn write_rest(out: &mut impl Write, count: usize, limit: usize, left_out: usize)
 }
 
 fn write_connectors(out: &mut impl Write, look: &Look, rates: &Rates) -> io::Result<()> {
-    if look.connectors.is_empty() {
+    let reported = look.console.iter().flat_map(|console| &console.connectors).filter(|_| look.connectors.is_empty());
+    if look.connectors.is_empty() && look.console.is_none() {
+        return writeln!(
+            out,
+            "\nconnectors are unknown, because no console responds; pass --config, --postgres or --console"
+        );
+    }
+    if look.connectors.is_empty() && reported.clone().next().is_none() {
         return Ok(());
     }
     writeln!(out)?;
@@ -169,6 +176,21 @@ fn write_connectors(out: &mut impl Write, look: &Look, rates: &Rates) -> io::Res
     for connector in &look.connectors {
         table.push(connector_row(connector, look, rates));
     }
+    for it in reported {
+        let [lag, retained] = [it.lag_bytes, it.retained_bytes].map(|bytes| or_dash(bytes.map(size)));
+        let (rate, dash) = (or_dash(rates.published.get(&it.name).map(|rate| format!("{rate:.0}"))), || "-".to_owned());
+        table.push([
+            it.name.clone(),
+            it.shown_state(),
+            it.slot_name.clone(),
+            lag,
+            dash(),
+            retained,
+            dash(),
+            rate,
+            dash(),
+        ]);
+    }
     table.write(out)
 }
 
@@ -179,14 +201,17 @@ fn connector_row(connector: &Connector, look: &Look, rates: &Rates) -> [String; 
     let polling = health.and_then(|health| health.polling.as_ref());
     let polls = polling.map(|polling| if polling.holder.is_some() { "polling" } else { "not running" });
     let state = match (known, health, slot) {
-        (Some(known), ..) if known.paused.is_some() || known.suspended_since_ms.is_some() => "paused".to_owned(),
-        (Some(known), ..) => known.state.clone(),
+        (Some(known), ..) => known.shown_state(),
         (None, None, _) => "unknown".to_owned(),
         (None, Some(_), None) => polls.unwrap_or("no slot").to_owned(),
         (None, Some(_), Some(slot)) if slot.is_lost => "slot lost".to_owned(),
         (None, Some(_), Some(slot)) => if slot.holder.is_some() { "streaming" } else { "not running" }.to_owned(),
     };
     let letters = health.and_then(|health| health.cluster.as_ref().ok()).map(|cluster| cluster.dead_letters);
+    let letters = letters.map(|all| match connector.open_letters {
+        Some(open) if all > 0 => format!("{open} open of {all}"),
+        _ => all.to_string(),
+    });
     let rate = known.and(rates.published.get(&connector.name)).map(|rate| format!("{rate:.0}"));
     [
         connector.name.clone(),
@@ -269,7 +294,7 @@ fn write_subscriptions(out: &mut impl Write, console: &Overview) -> io::Result<(
 }
 
 fn write_errors(out: &mut impl Write, look: &Look) -> io::Result<()> {
-    let mut errors: Vec<String> = Vec::new();
+    let mut errors = look.problems.clone();
     let problem = |topic: &Topic| topic.problem.as_ref().map(|problem| format!("topic {}: {problem}", topic.name));
     errors.extend(look.topics.iter().filter_map(problem));
     for connector in &look.connectors {
@@ -290,6 +315,8 @@ fn write_errors(out: &mut impl Write, look: &Look) -> io::Result<()> {
             let time = duration::text(elapsed_since(since_ms));
             format!("connector {} was paused in the web console {time} ago; resume it there", connector.name)
         }));
+        let unpruned = |error| format!("connector {}: the outbox cannot be pruned: {error}", connector.name);
+        errors.extend(connector.prune_error.as_ref().map(unpruned));
         let paused_by = connector.paused.as_ref().map(|pause| &pause.reason);
         let last = connector.last_error.as_ref().filter(|error| Some(*error) != paused_by);
         errors.extend(last.map(|error| format!("connector {}, last error: {error}", connector.name)));

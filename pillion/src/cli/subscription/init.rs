@@ -42,7 +42,7 @@ impl Init {
         if !self.apply {
             layers.add_default(config::POSTGRES_URL, config::NO_DATABASE);
         }
-        let config = only(config::subscriptions(layers)?)?;
+        let config = only(config::subscriptions(layers)?.into_iter().map(|it| it.config).collect())?;
         let (table, database) = (config.table.to_string(), config.postgres.database());
         let sql = init_sql(&config.table, self.role.as_deref(), self.worker_role.as_deref());
         if self.apply {

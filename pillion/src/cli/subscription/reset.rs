@@ -50,7 +50,11 @@ pub(super) struct Reset {
 
 impl Reset {
     pub(super) async fn execute(self) -> Result<()> {
-        let config = only(with_access(self.common.layers(Some(&self.name)), &self.access)?)?;
+        let config = only(with_access(
+            self.common.layers(Some(&self.name)),
+            &self.access,
+            &self.common.configuration.process(),
+        )?)?;
         let is_selected = |topic: &str, index| self.all_topics || self.places.iter().any(|it| it.has(topic, index));
         let mut planned = reset(&config, &is_selected, self.to, ResetMode::Preview).await?;
         for Place { topic, partitions } in &self.places {

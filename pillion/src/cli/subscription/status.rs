@@ -10,7 +10,9 @@ use serde_json::{Value, json};
 
 use super::{CommonFlags, with_access};
 use crate::cli::cluster_access::AccessFlags;
+use crate::cli::status::condition;
 use crate::cli::text::{counted, row, without_library_terms, write_columns, write_json};
+use crate::config::Process;
 
 /// The age from which an event suggests that no worker runs.
 const STALE_MS: u64 = 60_000;
@@ -39,15 +41,18 @@ pub(crate) struct Inspection {
     queue: Result<Queue, SubscriptionError>,
     /// `None` if the database cannot be used.
     offsets: Option<Result<Offsets, SubscriptionError>>,
+    /// The failure that its process has reported.
+    failure: Option<String>,
 }
 
 impl Status {
     pub(super) async fn execute(self) -> Result<()> {
-        let all = with_access(self.common.layers(self.name.as_deref()), &self.access)?;
+        let process = self.common.configuration.process();
+        let all = with_access(self.common.layers(self.name.as_deref()), &self.access, &process)?;
         ensure!(!all.is_empty(), "no subscription is configured; pass --config FILE, or a name and --postgres URL");
         let (mut documents, mut failed) = (Vec::new(), 0);
         for config in all {
-            let inspection = Inspection::of(config).await;
+            let inspection = Inspection::of(config, &process).await;
             let findings = inspection.findings();
             failed += usize::from(findings.iter().any(|(_, verdict, _)| *verdict == Verdict::Failed));
             if !self.common.json {
@@ -72,14 +77,24 @@ impl Status {
 }
 
 impl Inspection {
-    pub(crate) async fn of(config: SubscriptionConfig) -> Self {
+    pub(crate) async fn of(config: SubscriptionConfig, process: &Process) -> Self {
         let queue = queue(&config, 20).await;
         let offsets = if queue.is_ok() { Some(offsets(&config).await) } else { None };
-        Self { config, queue, offsets }
+        Self { failure: condition::of_subscription(&config, process).await, config, queue, offsets }
     }
 
     /// Each with its check's name.
     pub(crate) fn findings(&self) -> Vec<(&'static str, Verdict, String)> {
+        let mut findings = self.observed();
+        let is_new = |cause: &&String| !findings.iter().any(|it| it.1 == Verdict::Failed && cause.contains(&it.2));
+        if let Some(cause) = self.failure.as_ref().filter(is_new) {
+            findings.retain(|(check, ..)| *check != "delivery");
+            findings.push(("delivery", Verdict::Failed, cause.clone()));
+        }
+        findings
+    }
+
+    fn observed(&self) -> Vec<(&'static str, Verdict, String)> {
         let SubscriptionConfig { name, table, pending_max, .. } = &self.config;
         let failed =
             |check, error: &SubscriptionError| (check, Verdict::Failed, without_library_terms(&error.to_string()));
@@ -106,7 +121,8 @@ impl Inspection {
                     findings.push((
                         "delivery",
                         Verdict::Warning,
-                        "no process has run it in the last minute".to_owned(),
+                        "no process has run it in the last minute; if one has stopped, its log has the cause"
+                            .to_owned(),
                     ));
                 }
                 if partitions.is_empty() && missing_topics.is_empty() {

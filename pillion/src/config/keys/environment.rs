@@ -100,6 +100,18 @@ fn is_service_link(name: &str) -> bool {
         || name.rsplit_once("_PORT_").is_some_and(has_number)
 }
 
+/// Whether an unknown variable was probably meant as a setting: it is close to one, or starts with the same word.
+pub(crate) fn resembles_setting(name: &str) -> bool {
+    let name = name.to_uppercase();
+    let others = OTHER_VARIABLES.into_iter().chain(["PILLION_CONNECTOR", "PILLION_SUBSCRIPTION", "PILLION_LISTENER"]);
+    let word = name.split(|it: char| !it.is_ascii_alphanumeric()).nth(1).unwrap_or_default();
+    let is_close = |known: &str| strsim::osa_distance(known, word) <= usize::from(known.len() > 5);
+    let mut all = environment_names().map(|(known, _)| known).chain(others.map(str::to_owned));
+    all.any(|known| {
+        known.split('_').nth(1).is_some_and(is_close) || strsim::osa_distance(&known, &name) <= known.len() / 7
+    })
+}
+
 /// Words for an unknown variable: the known one most like it, if any is.
 pub(crate) fn variable_suggestion(name: &str) -> String {
     let others = OTHER_VARIABLES.iter().map(|name| (*name).to_owned());

@@ -39,6 +39,12 @@ impl Layers {
                 Variable::Named(connector, key) => self.add_named(connector, key, value, Origin::Environment(name)),
                 _ if let Some(key) = subscriptions::variable(&name) => self.add(&key, value, Origin::Environment(name)),
                 Variable::Ignored => {}
+                Variable::Unknown if !keys::resembles_setting(&name) => {
+                    self.warnings.push(format!(
+                        "the environment variable {} is not a setting, and is ignored",
+                        printable(&name)
+                    ));
+                }
                 Variable::Unknown => {
                     let suggestion = keys::variable_suggestion(&name);
                     self.problems

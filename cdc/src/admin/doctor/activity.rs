@@ -1,0 +1,75 @@
+//! What the database alone shows of a connector: whether it runs, and otherwise whether a row blocks it.
+
+use std::collections::HashMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::admin::holder::reader;
+use crate::catalog::Catalog;
+use crate::config::{ConnectorConfig, OnError, SourceMode};
+use crate::connector::{ConnectorError, RowPosition};
+use crate::postgres::pgoutput::{Message, decode};
+use crate::postgres::quoting::identifier;
+use crate::postgres::{Control, ControlError, Lsn};
+use crate::router::Router;
+
+/// Whether a process holds the connector's slot, or polls for it.
+///
+/// # Errors
+/// When the database cannot be queried.
+pub async fn is_running(config: &ConnectorConfig) -> Result<bool, ControlError> {
+    let control = Control::connect(&config.postgres).await?;
+    // Each retry of a paused connector holds the slot for a moment.
+    let is_new = "select from pg_replication_slots join pg_stat_activity on pid = active_pid
+        where slot_name = $1 and backend_start > now() - interval '2 seconds'";
+    for _ in 0..20 {
+        if control.client().query_opt(is_new, &[&config.slot]).await?.is_none() {
+            break;
+        }
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    Ok(reader(control.client(), config).await?.is_some())
+}
+
+/// The error with which an outbox connector stops within the first changes of its idle slot. It consumes nothing.
+pub async fn blocking_row(config: &ConnectorConfig) -> Option<ConnectorError> {
+    let is_polled = config.source_options.mode == SourceMode::Polling;
+    if is_polled || config.capture.is_enabled() || config.on_error != OnError::Stop || config.slot_start_lsn.is_some() {
+        return None;
+    }
+    let control = Control::connect(&config.postgres).await.ok()?;
+    let client = control.client();
+    let catalog = Catalog::of(client, &config.tables, &config.publication).await.ok()?;
+    let router = Router::new(config.router.clone()).ok()?.with_row_bytes_max(config.row_bytes_max);
+    client.batch_execute("begin; set local statement_timeout = '5s'").await.ok()?;
+    // A change counts as at least 1 KiB, so at most 8 MiB and 8,192 of them are read.
+    let query = "select data from (select data, sum(greatest(length(data), 1024)) over (rows unbounded preceding) as bytes
+            from pg_logical_slot_peek_binary_changes($1::name, null, 1000, 'proto_version', '1', 'publication_names', $2)) changes
+        where bytes <= 8388608 and current_setting('server_encoding') = 'UTF8'";
+    let changes = client.query(query, &[&config.slot, &identifier(&config.publication)]).await.ok()?;
+    let (mut tables, mut commit_lsn, mut ordinal) = (HashMap::new(), Lsn::ZERO, 0);
+    for change in changes {
+        match decode(Bytes::copy_from_slice(change.try_get(0).ok()?)).ok()? {
+            Message::Begin { commit_lsn: lsn, .. } => (commit_lsn, ordinal) = (lsn, 0),
+            Message::Relation(relation) => {
+                if let Some(member) = catalog.members().find(|member| member.oid == relation.id) {
+                    tables.insert(relation.id, (member.name.to_string(), router.layout(&relation).ok()?));
+                }
+            }
+            // The connector resolves domains first, so the result could differ.
+            Message::Type { .. } => return None,
+            Message::Insert { relation_id, row } => {
+                let Some((table, layout)) = tables.get(&relation_id) else { continue };
+                ordinal += 1;
+                if let Err(reason) = router.route(layout, &row, 0) {
+                    let position =
+                        RowPosition { table: table.as_str().into(), commit_lsn, ordinal, id: layout.id_of(&row) };
+                    return Some(ConnectorError::Row { position, reason: reason.into() });
+                }
+            }
+            _ => {}
+        }
+    }
+    None
+}

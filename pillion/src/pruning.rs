@@ -1,0 +1,53 @@
+//! Applies `outbox.retention.ms`. An outbox is pruned only while its connector streams in this process, so never by a
+//! standby, a replica set's follower or a restored directory.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use pillion_cdc::State;
+use pillion_cdc::internal::{outbox_retention, prune_unneeded, set_prune_error};
+use pillion_console::internal::{connectors, update_backups};
+use pillion_console::{Watched, WatchedConnector};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+const INTERVAL_MIN: Duration = Duration::from_secs(1);
+const INTERVAL_MAX: Duration = Duration::from_secs(3600);
+const RETRY_MAX: Duration = Duration::from_secs(300);
+
+/// Prunes until the result is dropped.
+pub(crate) fn start(watched: &Watched, has_backups: bool) -> JoinSet<()> {
+    let task = |it: WatchedConnector| Some(run(outbox_retention(&it.config)?, it, watched.clone(), has_backups));
+    connectors(watched).into_iter().filter_map(task).collect()
+}
+
+async fn run(retention: Duration, connector: WatchedConnector, watched: Watched, has_backups: bool) {
+    let WatchedConnector { name, status, config } = connector;
+    let others: Vec<_> = connectors(&watched).into_iter().filter(|it| it.name != name).map(|it| it.config).collect();
+    let interval = (retention / 10).clamp(INTERVAL_MIN, INTERVAL_MAX);
+    loop {
+        // A restore may need the rows since the newest backup.
+        let margin = if has_backups { backup_age(&watched) } else { Some(Duration::ZERO) };
+        let Some(margin) = margin.filter(|_| status.snapshot().state == State::Streaming) else {
+            set_prune_error(&status, None);
+            sleep(INTERVAL_MIN).await;
+            continue;
+        };
+        let pruned = timeout(INTERVAL_MAX, Box::pin(prune_unneeded(&config, &others, margin))).await;
+        let pruned = pruned.unwrap_or_else(|_| Err("it did not finish within an hour, and will continue".to_owned()));
+        for it in pruned.iter().flatten().filter(|it| it.rows > 0 || !it.partitions.is_empty()) {
+            tracing::info!(table = %it.table, rows = it.rows, partitions = it.partitions.len(), "pruned the outbox");
+        }
+        if let Err(reason) = &pruned {
+            tracing::warn!(connector = name, reason, "the outbox cannot be pruned");
+        }
+        let delay = if pruned.is_ok() { interval } else { interval.min(RETRY_MAX) };
+        set_prune_error(&status, pruned.err());
+        sleep(delay).await;
+    }
+}
+
+fn backup_age(watched: &Watched) -> Option<Duration> {
+    let mut newest_ms = None;
+    update_backups(watched, |backups| newest_ms = backups.newest_ms);
+    Some((UNIX_EPOCH + Duration::from_millis(newest_ms?.try_into().ok()?)).elapsed().unwrap_or_default())
+}
