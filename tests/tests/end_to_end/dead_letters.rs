@@ -21,7 +21,9 @@ impl Outbox {
         let (postgres, broker) = (Server::start().await?, Cluster::start(&Kind::first()?).await?);
         Pillion::new("outbox init --apply --postgres").arg(postgres.url()).succeed().await?;
         let connector = Pillion::connector(&postgres.url(), &broker.address()).set(["on.error=dead-letter"]).spawn()?;
-        Ok(Outbox { _connector: connector, sql: postgres.connect().await?, postgres, broker })
+        let sql = postgres.connect().await?;
+        pillion_test_kit::postgres::until_streaming(&sql, 1).await?;
+        Ok(Outbox { _connector: connector, sql, postgres, broker })
     }
 
     fn cli(&self, line: &str) -> Pillion {
@@ -119,7 +121,7 @@ async fn a_large_row_is_replayed_and_published_again_from_the_table() -> Result<
     let large = "to_jsonb(repeat('x', 1500000))";
     let place = outbox.fail(1, "t", large).await?;
     outbox.cli("topic alter outbox.event.t --set max.message.bytes=4000000").succeed().await?;
-    let republish = outbox.tool("outbox republish --id").arg(id(1));
+    let republish = outbox.tool("outbox republish").args(["--id", &id(1)]);
     assert!(republish.fail().await?.contains(&format!("dead-letter replay {place}")));
     outbox.tool("dead-letter replay").arg(place).succeed().await?;
     assert_eq!(outbox.audit().await?, json!([1, 0, 0]));
@@ -139,12 +141,14 @@ async fn open_letters_are_counted_after_a_restart() -> Result<()> {
     let postgres = Server::start().await?;
     Pillion::new("outbox init --apply --postgres").arg(postgres.url()).succeed().await?;
     let mut run = Pillion::server("run --postgres").arg(postgres.url()).set(["on.error=dead-letter"]).start().await?;
+    run.until_ready().await?;
     pillion_test_kit::postgres::Rows::of("bad name").numbered(1..=3).insert(&postgres.connect().await?).await?;
     for open in [3, 2] {
         let series = "pillion_connector_open_dead_letters{connector=\"default\"}";
         wait_for("the count", || async { Ok(run.metric(series).await.ok().filter(|n| *n == f64::from(open))) }).await?;
         assert_eq!(run.get("/api/connectors").await?.body["connectors"][0]["openDeadLetters"], open);
         run.cli("dead-letter dismiss 0:0").succeed().await?;
+        run.kill().await?;
         run.restart().await?;
     }
     Ok(())
