@@ -1,5 +1,6 @@
 """The timeline in the console and on the command line, exact and continued searches, and tables' changes."""
 
+import asyncio
 import http.server
 import json
 import subprocess
@@ -204,8 +205,11 @@ async def show_changes(browser, pillion, pictures):
     table = """create table orders (id int primary key, status text, total numeric(8, 2), tags text[], big bigint);
            alter table orders replica identity full;
            insert into orders values (42, 'new', -0.05, '{a,b}', 9007199254740993), (142, 'new', 1, null, 1)"""
-    subprocess.run(
-        ["psql", await pillion.find("out", r"^PostgreSQL\s+(\S+)"), "-Xqc", table], check=True, timeout=PATIENCE
+    await asyncio.to_thread(
+        subprocess.run,
+        ["psql", await pillion.find("out", r"^PostgreSQL\s+(\S+)"), "-Xqc", table],
+        check=True,
+        timeout=PATIENCE,
     )
     sql = await database(pillion)
     await until("the row", lambda: events(pillion, "42"))
