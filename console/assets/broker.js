@@ -31,9 +31,9 @@ export function broker() {
   search.addEventListener("input", filter);
   const element = h("div", {}, heading("Broker"), tiles.element,
     h("div", { class: "columns wide-end" },
-      h("section", {}, h("h2", {}, "Cluster"), cluster, h("h2", {}, "Requests since startup"), apis.element, h("p", { class: "more" }, "Latency includes the time that Fetch waits for records and that Produce waits for the disk.")),
-      h("section", {}, h("h2", {}, "Settings"), h("div", { class: "bar" }, search), settings.element)),
-    h("h2", {}, "Recent warnings"), warnings.element);
+      h("section", {}, h("h2", {}, "Cluster"), cluster),
+      h("section", {}, h("h2", {}, "Requests since startup"), apis.element, h("p", { class: "more" }, "Latency includes the time that Fetch waits for records and that Produce waits for the disk."))),
+    h("h2", {}, "Recent warnings"), warnings.element, h("h2", {}, "Settings"), h("div", { class: "bar" }, search), settings.element);
 
   async function update() {
     seen = await fetchJson("api/broker");

@@ -67,7 +67,7 @@ export function saga(id, settings) {
   const tiles = new Tiles(["State", "Style", "Version", "Retries", "Duration"]);
   const [stuck, reason, about] = [h("p", { class: "notice bad", hidden: true }), h("p", { class: "notice", hidden: true }), h("section", { class: "card" })];
   const steps = new Table([
-    { title: "Time", class: "nowrap", text: (line) => (Number.isNaN(line.ms) ? line.at : time(line.ms)) },
+    { title: "Time", class: "nowrap optional", text: (line) => (Number.isNaN(line.ms) ? line.at : time(line.ms)) },
     { title: "Elapsed", class: "number nowrap optional", text: (line) => (line.after > 0 ? `+${duration(line.after / 1000)}` : line.after === 0 ? "0 s" : "–") },
     { title: "Saga", class: "nowrap optional", update: tags((line) => [[line.saga, kinds[line.saga] ?? ""]]) },
     { title: "Step", class: "nowrap", text: (line) => line.step ?? "–" },

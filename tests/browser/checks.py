@@ -347,7 +347,7 @@ async def check_the_first_paint(browser, program, pictures):
 
 async def check_a_replica_set_on_its_leader_and_on_a_follower(browser, program, pictures):
     def member(url, node):
-        return Pillion(program, "broker", "--cluster", url, "--set", f"node.id={node}", "--set", "cluster.size=2", *(["--set", "advertised.listeners=PLAINTEXT://localhost:0"] if node == 1 else []), "--set", "cluster.listener=127.0.0.1:0",
+        return Pillion(program, "broker", "--cluster", url, "--set", f"node.id={node}", "--set", "cluster.size=2", *(["--set", "advertised.listeners=PLAINTEXT://localhost"] if node == 1 else []), "--set", "cluster.listener=127.0.0.1:0",
                        "--set", "cluster.session.timeout.ms=20000", "--set", "replica.lag.time.max.ms=20000")
 
     async with Pillion(program, "dev") as database:

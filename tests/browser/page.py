@@ -3,6 +3,15 @@
 import json
 
 SCREENS = {"desktop": (1280, 860), "phone": (360, 740)}
+# Words of an ordinary length that span two lines. Payloads and ids may break anywhere.
+BROKEN_WORDS = r"""[...document.querySelectorAll("main :not(pre, pre *)")]
+  .flatMap((element) => [...element.childNodes].filter((node) => node instanceof Text))
+  .flatMap((node) => [...node.data.matchAll(/(?<!\S)[A-Za-z._]{2,16}(?![^\s,:])/g)].filter((word) => {
+    const range = new Range();
+    range.setStart(node, word.index);
+    range.setEnd(node, word.index + word[0].length);
+    return new Set([...range.getClientRects()].map((box) => box.top)).size > 1;
+  }).map((word) => word[0]))"""
 
 
 class Page:
@@ -38,13 +47,20 @@ class Page:
         }}""")
 
     async def fits(self, name):
-        """Checks that neither the page nor a table or dialog scrolls sideways, and keeps a picture."""
+        faults = await self.faults(name)
+        assert not faults, "\n".join(faults)
+
+    async def faults(self, name):
+        """Lists what scrolls sideways, is cut off or breaks within a word, and keeps a picture."""
         if self.pictures:
             await self.browser.picture(self.pictures / f"{name}-{self.screen}.png")
         width = await self.browser.evaluate("document.documentElement.scrollWidth")
-        assert width <= SCREENS[self.screen][0], f"{name} is {width} px wide on a {self.screen}"
-        clipped = f"{self._all('.scroll, dialog')}.filter((one) => one.scrollWidth > one.clientWidth).length"
-        assert await self.browser.evaluate(clipped) == 0, f"a part of {name} is clipped on a {self.screen}"
+        faults = [f"it is {width} px wide"] if width > SCREENS[self.screen][0] else []
+        clipped = f"{self._all('.scroll, dialog, nav, .tile b')}.filter((one) => one.scrollWidth > one.clientWidth)"
+        for text in await self.browser.evaluate(f"{clipped}.map((one) => one.innerText.slice(0, 40))"):
+            faults.append(f"{text!r} is cut off")
+        faults += [f"the word {word!r} is broken" for word in await self.browser.evaluate(BROKEN_WORDS)]
+        return [f"{name} on a {self.screen}: {fault}" for fault in faults]
 
     @staticmethod
     def _all(selector):

@@ -9,8 +9,10 @@ use super::Api;
 
 /// Handles `/api/replica-set`. `replicaSet` is null unless this process is a member of one.
 pub(super) async fn describe(State(api): State<Api>) -> Json<Value> {
-    let set = api.watched.replica_set().map(|set| set.status());
-    Json(json!({ "replicaSet": set, "leaderHost": set.as_ref().and_then(leader_host) }))
+    let Some(set) = api.watched.replica_set().map(|set| set.status()) else {
+        return Json(json!({ "replicaSet": null }));
+    };
+    Json(json!({ "replicaSet": set, "leaderHost": leader_host(&set) }))
 }
 
 /// The host for a link to the leader's console.
