@@ -103,14 +103,15 @@ async fn commands_reach_a_secured_listener_with_the_brokers_own_files() -> Resul
     let scene = Scene::new("subscription.billing.topics = 'outbox.event.order'").await?;
     scene.command(&format!("security init secure --port {}", scene.broker.address().port())).succeed().await?;
     let files = "--config pillion.toml --config secure/server.properties";
-    let mut running = scene.run(files).await?;
+    let mut running = scene.run(&format!("{files} --set on.error=dead-letter")).await?;
+    Rows::of("Order Line").insert(&scene.client).await?;
     Rows::of("order").insert(&scene.client).await?;
     for (command, text) in [
         ("doctor", "connector     streaming"),
         ("status", "SUBSCRIPTION"),
         ("outbox audit", "1 delivered"),
         ("subscription status", "the lag is"),
-        ("dead-letter replay --all", ""),
+        ("dead-letter replay 0:0 --column aggregatetype=order", ""),
     ] {
         assert_eq!(scene.reports(&format!("{command} {files}"), text).await?, 0, "{command}");
     }
