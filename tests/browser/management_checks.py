@@ -132,11 +132,11 @@ async def check_a_connector_is_paused_and_resumed(browser, program, pictures):
             await page.shows("paused", ".tile b")
             await pillion.insert(["{}"])
             await page.fits("connector-paused")
-            assert await page.texts(".tile:nth-child(2) b") == [str(published)]
+            assert await page.texts("main > div > .tiles .tile:nth-child(2) b") == [str(published)]
             await page.click("Resume")
             await page.click("Resume connector")
             await page.shows("streaming", ".tile b")
-            await page.shows(str(published + 1), ".tile:nth-child(2) b")
+            await page.shows(str(published + 1), "main > div > .tiles .tile:nth-child(2) b")
         # A resumed connector is not ready until it has reconnected.
         browser.errors[:] = [error for error in browser.errors if "/readyz" not in error]
 
