@@ -120,6 +120,9 @@ fn describe(span: &mut Span, event: &OutboxEvent, position: &RowPosition, commit
 }
 
 impl RelaySpan {
+    /// The memory of a span and of its row's place in the queue, which can be many times that of a small record.
+    pub(super) const BYTES: usize = 2048;
+
     /// Ends the span of a stored record.
     pub(super) fn delivered(mut self, delivered: &Delivered) {
         // How many rows its transaction had so far: the batch as the service wrote it.

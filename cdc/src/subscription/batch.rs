@@ -11,7 +11,7 @@ use opentelemetry::trace::{Span as _, SpanBuilder, SpanKind, Status};
 use opentelemetry_sdk::trace::Span;
 use pillion_client::{ConsumedRecord, Header};
 use pillion_trace_context::conventions::{self, operation_type};
-use pillion_trace_context::telemetry::RecordTracer;
+use pillion_trace_context::telemetry::{RecordTracer, record_tracer_provider};
 use pillion_trace_context::{Propagators, TracingSpanContext};
 use ring::digest::{Context, SHA256};
 use serde::Serialize;
@@ -121,7 +121,10 @@ impl<'a> Batch<'a> {
     }
 
     /// Ends the spans with the function's result, and returns the number of new events.
-    pub(super) fn finish(self, duplicates: Result<Vec<i64>>) -> Result<usize> {
+    pub(super) async fn finish(self, duplicates: Result<Vec<i64>>) -> Result<usize> {
+        if let Some(spans) = record_tracer_provider() {
+            spans.wait_for_room(self.spans.len()).await;
+        }
         for (index, mut span) in self.spans {
             match &duplicates {
                 Ok(all) if all.contains(&index) => span.set_attribute(KeyValue::new("pillion.duplicate", true)),

@@ -60,7 +60,7 @@ impl<'a> Store<'a> {
             row.try_get::<_, Option<Vec<i64>>>(0).map_err(ControlError::from)?.ok_or(SubscriptionError::Fenced)
         });
         self.token = new;
-        batch.finish(duplicates)
+        batch.finish(duplicates).await
     }
 
     /// Replaces positions and the selection, and deletes the checkpoints that do not lead to those positions.

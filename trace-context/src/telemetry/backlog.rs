@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use opentelemetry_sdk::error::{OTelSdkError, OTelSdkResult};
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 
 use super::delivery::Delivery;
 use super::settings::ExportSettings;
@@ -15,6 +16,11 @@ use super::settings::ExportSettings;
 const ITEM_BYTES: usize = 4 << 10;
 /// The byte limit of short queues, and of the default one.
 const QUEUE_BYTES_MIN: usize = 8 << 20;
+/// Each exported item lets producers wait this long for room. A collector that takes 40,000 items per second therefore
+/// gets all of a burst. A slower one loses items instead of holding up events, and a failed one earns no wait.
+const WAIT_PER_ITEM: Duration = Duration::from_micros(25);
+/// The most waiting time that can be saved up.
+const WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// The spans or log records that wait in a batch processor.
 #[derive(Debug)]
@@ -24,14 +30,18 @@ pub(super) struct Backlog {
     variable: &'static str,
     items_max: usize,
     bytes_max: usize,
+    batch_size: usize,
     request_timeout: Duration,
     state: Mutex<State>,
+    shrank: Notify,
 }
 
 #[derive(Debug, Default)]
 struct State {
     items: usize,
     bytes: usize,
+    /// The waiting time that exports have not earned back yet.
+    waited: Duration,
     is_closed: bool,
     has_overflowed: bool,
     is_overflow_logged: bool,
@@ -45,8 +55,28 @@ impl Backlog {
             items_max: settings.queue_size,
             bytes_max: settings.queue_size.saturating_mul(ITEM_BYTES).max(QUEUE_BYTES_MIN),
             request_timeout: settings.collector.timeout,
+            batch_size: settings.batch_size,
             state: Mutex::default(),
+            shrank: Notify::new(),
         })
+    }
+
+    /// Waits until `items` more fit, or the waiting time is used up.
+    pub(super) async fn wait_for_room(&self, items: usize) {
+        loop {
+            let shrank = self.shrank.notified();
+            let Some(limit) = self.wait_limit(items) else { return };
+            let began = tokio::time::Instant::now();
+            let _ = tokio::time::timeout(limit, shrank).await;
+            self.state.lock().waited += began.elapsed();
+        }
+    }
+
+    fn wait_limit(&self, items: usize) -> Option<Duration> {
+        let state = self.state.lock();
+        // An eighth is left to producers that cannot wait. Less than a batch is not exported until its timer expires.
+        let is_crowded = state.items + items > self.items_max - self.items_max / 8 && state.items >= self.batch_size;
+        (is_crowded && state.waited < WAIT_MAX).then(|| WAIT_MAX - state.waited)
     }
 
     /// Reserves room for one item, or counts it as dropped and returns false.
@@ -68,7 +98,7 @@ impl Backlog {
         &self,
         items: usize,
         bytes: usize,
-        export: impl Fn() -> F,
+        export: impl FnMut() -> F,
     ) {
         let is_first_overflow = {
             let mut state = self.state.lock();
@@ -78,11 +108,15 @@ impl Backlog {
                 && !self.delivery.is_failing()
                 && !std::mem::replace(&mut state.is_overflow_logged, true)
         };
+        self.shrank.notify_waiters();
         if is_first_overflow {
             let (queue_size, signal, variable) = (self.items_max, self.delivery.signal(), self.variable);
             tracing::warn!(queue_size, "the export queue is full, so {signal} are dropped; increase {variable}");
         }
-        let _ = self.delivery.send(items, export).await;
+        if self.delivery.send(items, export).await.is_ok() {
+            let mut state = self.state.lock();
+            state.waited = state.waited.saturating_sub(WAIT_PER_ITEM * u32::try_from(items).unwrap_or(u32::MAX));
+        }
     }
 
     /// Repeats the processor's flush, which waits 5 s at most, for as long as a request may take.

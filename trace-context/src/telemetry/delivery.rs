@@ -19,7 +19,7 @@ use tracing::instrument::WithSubscriber as _;
 use super::TelemetryError;
 use super::diagnostics::Diagnostics;
 use super::escape::shorten;
-use super::settings::CollectorSettings;
+use super::settings::{CollectorSettings, Protocol};
 use crate::redact;
 
 /// The most bytes of a collector's message that are logged.
@@ -91,13 +91,15 @@ impl Delivery {
         Ok((delivery, exporter?))
     }
 
-    /// Runs one export of `items` items, with its retries, and counts each item as exported or dropped.
+    /// Runs one export of `items` items, with its retries, and counts each item as exported or dropped. Only
+    /// over gRPC is `export` ever called twice.
     pub(super) async fn send<F: Future<Output = OTelSdkResult>>(
         &self,
         items: usize,
-        export: impl Fn() -> F,
+        export: impl FnMut() -> F,
     ) -> OTelSdkResult {
-        let export = self.until_deadline(with_reconnect(export).with_subscriber(self.dispatch.clone()));
+        let export = with_reconnect(export, self.collector.protocol);
+        let export = self.until_deadline(export.with_subscriber(self.dispatch.clone()));
         let result = TokioContext::new(export, self.handle.clone()).await;
         let (details, items) = (self.diagnostics.take(), items as u64);
         let dropped = if result.is_ok() { details.rejected.unwrap_or(0).min(items) } else { items };
@@ -186,9 +188,14 @@ impl Drop for Delivery {
 
 /// Exports again, once, if the gRPC connection broke during the request. tonic reports that as `UNKNOWN` with a cause,
 /// rather than `UNAVAILABLE`, so the exporter does not retry it.
-async fn with_reconnect<F: Future<Output = OTelSdkResult>>(export: impl Fn() -> F) -> OTelSdkResult {
+async fn with_reconnect<F: Future<Output = OTelSdkResult>>(
+    mut export: impl FnMut() -> F,
+    protocol: Protocol,
+) -> OTelSdkResult {
     match export().await {
-        Err(OTelSdkError::InternalFailure(text)) if text.contains("gRPC code: Unknown: ") => {
+        Err(OTelSdkError::InternalFailure(text))
+            if protocol == Protocol::Grpc && text.contains("gRPC code: Unknown: ") =>
+        {
             tokio::time::sleep(RECONNECT_DELAY).await;
             export().await
         }

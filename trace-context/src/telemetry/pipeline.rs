@@ -43,7 +43,7 @@ impl SpanPipeline {
             return Ok(None);
         };
         let (processor, delivery) = Processor::start(export, settings.limits, &resource(settings))?;
-        let records = RecordTracerProvider::new(processor.clone(), settings.sampler, &settings.limits);
+        let records = RecordTracerProvider::exporting(processor.clone(), settings.sampler, &settings.limits);
         let provider = provider(processor, sampler(settings.sampler), &settings.limits);
         let tracer = provider.tracer_with_scope(conventions::scope("pillion"));
         #[allow(deprecated)]

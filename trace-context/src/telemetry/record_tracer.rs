@@ -22,9 +22,10 @@ use opentelemetry_sdk::trace::{
 use parking_lot::Mutex;
 use prost::Message as _;
 
+use super::backlog::Backlog;
 use super::pipeline::provider;
 use super::settings::{SamplerSetting, SpanLimits};
-use super::span_export::sanitize;
+use super::span_export::{Processor, sanitize};
 use crate::extraction::TraceContext;
 use crate::traceparent::{SpanId, TraceParent};
 
@@ -46,11 +47,26 @@ pub struct RecordTracerProvider {
     sampler: SamplerSetting,
     /// Stays empty unless the provider is in-memory.
     ended: Arc<Mutex<Vec<SpanData>>>,
+    /// `None` if it is.
+    backlog: Option<Arc<Backlog>>,
 }
 
 impl RecordTracerProvider {
-    pub(super) fn new(processor: impl SpanProcessor + 'static, sampler: SamplerSetting, limits: &SpanLimits) -> Self {
-        Self { provider: provider(processor, Sampler::AlwaysOn, limits), sampler, ended: Arc::default() }
+    fn new(processor: impl SpanProcessor + 'static, sampler: SamplerSetting, limits: &SpanLimits) -> Self {
+        Self { provider: provider(processor, Sampler::AlwaysOn, limits), sampler, ended: Arc::default(), backlog: None }
+    }
+
+    pub(super) fn exporting(processor: Processor, sampler: SamplerSetting, limits: &SpanLimits) -> Self {
+        Self { backlog: Some(Arc::clone(&processor.backlog)), ..Self::new(processor, sampler, limits) }
+    }
+
+    /// Gives the exporter time to make room for `spans` more spans. A caller that ends spans in bursts awaits this first.
+    /// It returns at once if the collector does not keep up.
+    #[doc(hidden)]
+    pub async fn wait_for_room(&self, spans: usize) {
+        if let Some(backlog) = self.backlog.as_ref().filter(|_| spans > 0) {
+            backlog.wait_for_room(spans).await;
+        }
     }
 
     /// Creates a provider for tests. It keeps up to `spans_max` ended spans for [`take_encoded`](Self::take_encoded).

@@ -11,7 +11,7 @@ use opentelemetry_sdk::trace::{BatchConfigBuilder, BatchSpanProcessor, Span, Spa
 
 use super::backlog::Backlog;
 use super::delivery::Delivery;
-use super::settings::{ExportSettings, SpanLimits};
+use super::settings::{ExportSettings, Protocol, SpanLimits};
 use super::{TelemetryError, attribute_length, exporter};
 use crate::redact;
 
@@ -22,7 +22,7 @@ const REQUEST_BYTES: usize = 1 << 20;
 #[derive(Debug, Clone)]
 pub(super) struct Processor {
     batches: Arc<BatchSpanProcessor>,
-    backlog: Arc<Backlog>,
+    pub(super) backlog: Arc<Backlog>,
     limits: SpanLimits,
 }
 
@@ -39,7 +39,8 @@ impl Processor {
             .with_max_queue_size(settings.queue_size)
             .with_max_export_batch_size(settings.batch_size)
             .with_scheduled_delay(settings.schedule_delay);
-        let batches = BatchSpanProcessor::new(Exporter { otlp, backlog: Arc::clone(&backlog) }, config.build());
+        let exporter = Exporter { otlp, protocol: settings.collector.protocol, backlog: Arc::clone(&backlog) };
+        let batches = BatchSpanProcessor::new(exporter, config.build());
         Ok((Self { batches: Arc::new(batches), backlog, limits }, delivery))
     }
 }
@@ -68,6 +69,7 @@ impl SpanProcessor for Processor {
 #[derive(Debug)]
 struct Exporter {
     otlp: opentelemetry_otlp::SpanExporter,
+    protocol: Protocol,
     backlog: Arc<Backlog>,
 }
 
@@ -82,7 +84,12 @@ impl SpanExporter for Exporter {
                 bytes += heap_bytes(&span);
                 request.push(span);
             }
-            self.backlog.send(request.len(), bytes, || self.otlp.export(request.clone())).await;
+            let count = request.len();
+            let export = || match self.protocol {
+                Protocol::Grpc => self.otlp.export(request.clone()),
+                Protocol::HttpProtobuf => self.otlp.export(std::mem::take(&mut request)),
+            };
+            self.backlog.send(count, bytes, export).await;
         }
         Ok(())
     }
@@ -90,7 +97,8 @@ impl SpanExporter for Exporter {
 
 /// Masks the credentials of URLs, as in log lines, and applies the attribute length limit.
 pub(super) fn sanitize(span: &mut SpanData, limits: &SpanLimits) {
-    let masked = |text: &str| text.contains("://").then(|| redact::text(text));
+    // On short texts, the search for one byte is much quicker.
+    let masked = |text: &str| (text.as_bytes().contains(&b':') && text.contains("://")).then(|| redact::text(text));
     let mask_all = |attributes: &mut [KeyValue]| {
         for attribute in attributes {
             if let Value::String(text) = &attribute.value

@@ -144,6 +144,37 @@ async fn full_queue_drops_and_counts_and_the_program_goes_on() {
 }
 
 #[tokio::test]
+async fn a_burst_that_waits_for_room_loses_no_span() {
+    let collector = Collector::start().await;
+    let variables = [("OTEL_BSP_MAX_QUEUE_SIZE", "8"), ("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", "4")];
+    let pipeline = start(&collector.endpoint(), &variables);
+    // A blocking task keeps the paused clock from advancing, so a busy machine cannot use up the waiting time.
+    tokio::time::pause();
+    let (done, wait) = std::sync::mpsc::channel::<()>();
+    tokio::task::spawn_blocking(move || wait.recv_timeout(Duration::from_secs(60)));
+    for _ in 0..100 {
+        pipeline.record_tracer_provider().wait_for_room(1).await;
+        end_spans(&pipeline, 1);
+    }
+    tokio::time::resume();
+    drop(done);
+    assert_eq!(flush_and_shut_down(pipeline).await, ExportCounts { exported: 100, dropped: 0 });
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_silent_collector_is_waited_for_only_once() {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    let pipeline = start(&endpoint, &[("OTEL_BSP_MAX_QUEUE_SIZE", "8"), ("OTEL_BSP_MAX_EXPORT_BATCH_SIZE", "4")]);
+    let began = tokio::time::Instant::now();
+    for _ in 0..1000 {
+        pipeline.record_tracer_provider().wait_for_room(1).await;
+        end_spans(&pipeline, 1);
+    }
+    assert_eq!(began.elapsed(), Duration::from_millis(100));
+}
+
+#[tokio::test]
 async fn large_spans_fill_the_queue_by_bytes_and_are_sent_in_small_requests() {
     let mut collector = Collector::start().await;
     let pipeline = start(&collector.endpoint(), &[("OTEL_BSP_SCHEDULE_DELAY", "3600000")]);

@@ -22,6 +22,7 @@ mod writer;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use pillion_trace_context::telemetry::record_tracer_provider;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
@@ -153,7 +154,7 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
             let step = tokio::select! {
                 biased;
                 () = &mut cancelled => Err(Ended::Cancelled),
-                settled = self.writer.next_settled(), if self.writer.has_in_flight() => self.all_settled(settled),
+                settled = self.writer.next_settled(), if self.writer.has_in_flight() => self.all_settled(settled).await,
                 Some(request) = handle.next_pause(), if may_pause => tokio::select! {
                     biased;
                     paused = self.pause(request) => paused,
@@ -233,6 +234,8 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
         if self.writer.has_room() {
             return Ok(());
         }
+        // The stream now waits for the broker, whose responses must not be delayed.
+        pace::set_behind(false);
         self.writer.flush().await
     }
 
@@ -284,9 +287,12 @@ impl<'a, S: ReplicationSession, P: Publisher> Stream<'a, S, P> {
     }
 
     /// Takes in an outcome, and those that are there already behind it.
-    fn all_settled(&mut self, settled: Settled) -> Result<(), Ended> {
+    async fn all_settled(&mut self, settled: Settled) -> Result<(), Ended> {
         let mut next = Some(settled);
         while let Some(settled) = next {
+            if let (Settled::Row { span: Some(_), .. }, Some(spans)) = (&settled, record_tracer_provider()) {
+                spans.wait_for_room(1).await;
+            }
             self.settled(settled)?;
             next = tokio::task::unconstrained(self.writer.next_settled()).now_or_never();
         }

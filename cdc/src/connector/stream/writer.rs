@@ -304,7 +304,7 @@ impl<'a, P: Publisher> Writer<'a, P> {
 
     /// Hands a record to the publisher, and queues its acknowledgement if it gets one.
     async fn send(&mut self, event: OutboxEvent, position: &RowPosition, span: Option<RelaySpan>) -> Result<(), Ended> {
-        let bytes = event.size();
+        let bytes = event.size() + span.as_ref().map_or(0, |_| RelaySpan::BYTES);
         let counted = self.sending.as_mut().and_then(|sending| sending.row(&event.topic));
         let asked = match (self.refusals.is_searching(position), span.is_some()) {
             (true, _) => Asked::Alone,
