@@ -45,13 +45,23 @@ async def check_a_share_groups_dead_letter_is_replayed(browser, program, picture
     async with Pillion(program, "broker", *WRITES) as pillion:
         pillion.run("topic", "create", "jobs")
         pillion.run("topic", "create", "dlq.jobs", "--config", "errors.deadletterqueue.group.enable=true")
-        settings = ["errors.deadletterqueue.topic.name=dlq.jobs", "errors.deadletterqueue.copy.record.enable=true",
-                    "share.auto.offset.reset=earliest", "share.isolation.level=read_committed"]
+        settings = [
+            "errors.deadletterqueue.topic.name=dlq.jobs",
+            "errors.deadletterqueue.copy.record.enable=true",
+            "share.auto.offset.reset=earliest",
+            "share.isolation.level=read_committed",
+        ]
         pillion.run("group", "config", "workers", *[f"--set={setting}" for setting in settings])
         pillion.run("produce", "jobs", "--key", "42", given="0\n")
         for number, page in enumerate(pages(browser, pillion.url, pictures)):
-            assert pillion.run("consume", "jobs", "--share-group", "workers", "-n", "1", "--ack", "reject") == f"{number}\n"
-            await until("the letter", lambda: "workers" in pillion.run("dead-letter", "list", "--topic", "dlq.jobs", "--state", "open"))
+            assert (
+                pillion.run("consume", "jobs", "--share-group", "workers", "-n", "1", "--ack", "reject")
+                == f"{number}\n"
+            )
+            await until(
+                "the letter",
+                lambda: "workers" in pillion.run("dead-letter", "list", "--topic", "dlq.jobs", "--state", "open"),
+            )
             await page.open("topic/dlq.jobs")
             await page.click("Dead letters")
             await page.shows("Offset rejected by client.", LETTERS)
