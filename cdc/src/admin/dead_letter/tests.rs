@@ -29,12 +29,12 @@ fn names_of_columns_are_quoted_and_their_texts_cast() {
 }
 
 #[tokio::test]
-async fn only_the_connectors_own_tables_are_written_to() {
+async fn a_truncated_value_that_the_table_cannot_supply_is_refused_without_connecting() {
     let postgres = "postgresql://nobody@127.0.0.1:1/nowhere".parse().unwrap();
     let config = ConnectorConfig::new(postgres, Vec::new());
-    let cut = DeadLetter::read(LETTER.as_bytes()).unwrap();
-    assert!(
-        matches!(write_back(&config, &cut).await, Err(WriteBackError::Truncated(_))),
-        "before the database is asked"
-    );
+    let mut letter = DeadLetter::read(LETTER.as_bytes()).unwrap();
+    for column in ["id", "content"] {
+        letter.truncated = vec![column.to_owned()];
+        assert!(matches!(write_back(&config, &letter).await, Err(WriteBackError::Truncated(_))), "{column}");
+    }
 }
