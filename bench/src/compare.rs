@@ -93,7 +93,7 @@ pub(crate) struct Comparison {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..))]
     rounds: u16,
     /// Duration of a steady load; backlogs, broker loads and warm-ups grow with it
-    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u64).range(1..=600))]
+    #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
     /// Run only these groups of rows [default: all]
     #[arg(long, value_enum, value_delimiter = ',', value_name = "GROUP")]
