@@ -86,7 +86,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       containers:
         - name: broker
-          image: pillion:0.1.0
+          image: pillion:0.2.0
           args:
             - broker
             - --data-dir=/var/lib/pillion
@@ -175,7 +175,7 @@ spec:
       containers:
         # Add --system-id to keep connectors of different PostgreSQL servers out of each other's progress topics.
         - name: order-connector
-          image: pillion:0.1.0
+          image: pillion:0.2.0
           args: [acl, grant, order-connector, --connector, --event-topic=outbox.event.order, --retry, --timeout=2m]
           env: &admin
             - { name: PILLION_BOOTSTRAP, value: "pillion-broker:9092" }
@@ -193,19 +193,19 @@ spec:
           volumeMounts: &ca
             - { name: ca, mountPath: /etc/pillion-tls, readOnly: true }
         - name: payment-connector
-          image: pillion:0.1.0
+          image: pillion:0.2.0
           args: [acl, grant, payment-connector, --connector, --event-topic=outbox.event.payment, --retry, --timeout=2m]
           env: *admin
           securityContext: *restricted
           volumeMounts: *ca
         - name: order
-          image: pillion:0.1.0
+          image: pillion:0.2.0
           args: [acl, grant, order, --consume=outbox.event.payment, --group=order, --retry, --timeout=2m]
           env: *admin
           securityContext: *restricted
           volumeMounts: *ca
         - name: payment
-          image: pillion:0.1.0
+          image: pillion:0.2.0
           args: [acl, grant, payment, --consume=outbox.event.order, --group=payment, --retry, --timeout=2m]
           env: *admin
           securityContext: *restricted
@@ -237,7 +237,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       initContainers:
         - name: connector
-          image: pillion:0.1.0
+          image: pillion:0.2.0
           restartPolicy: Always
           args:
             - cdc
@@ -338,7 +338,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       initContainers:
         - name: connector
-          image: pillion:0.1.0
+          image: pillion:0.2.0
           restartPolicy: Always
           args:
             - cdc

@@ -45,7 +45,7 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       initContainers:
         - name: pillion
-          image: pillion:0.1.0
+          image: pillion:0.2.0
           restartPolicy: Always
           args:
             - run
@@ -92,7 +92,7 @@ spec:
             - { name: scratch, mountPath: /tmp }
       containers:
         - name: order
-          image: pillion-saga:0.1.0
+          image: pillion-saga:0.2.0
           args: [order]
           env:
             - name: DATABASE_URL
