@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Follows the README's quick start and times each step.
+"""Follows the README's quick start, then its main command, and times each step.
 
     tests/newcomer/run.py [--clone] [PILLION]
 
@@ -8,6 +8,7 @@ from a clone of this repository and `cargo install`, in temporary folders. Needs
 """
 
 import argparse
+import contextlib
 import os
 import pathlib
 import re
@@ -24,10 +25,11 @@ from harness import Failed, Postgres, Program, free_ports, run, tail, wait_for  
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 INSTALL = "cargo install --locked --path pillion"
-INIT = "pillion outbox init --postgres postgresql://postgres@localhost/shop --apply"
-RUN = "pillion run --postgres postgresql://postgres@localhost/shop"
+DEV = "pillion dev"
+DATABASE = "postgresql://postgres@localhost/shop"
+RUN = f"pillion run --postgres {DATABASE} --auto-init --set on.error=dead-letter --set on.failure=pause"
 READ = r"pillion consume outbox.event.order --read-committed --wait --count 1 --format '%k %s\n'"
-ORDERS = "CREATE TABLE orders (id int PRIMARY KEY, state text)"
+TAKE = "SELECT type, key, payload FROM received_events_take();"
 EVENT = '42 {"total": 100}'
 
 
@@ -49,12 +51,12 @@ class Way:
         print(f"{taken:8.2f} s  {what:<22} {typed.splitlines()[0]}", flush=True)
         return result
 
-    def event(self):
-        """The transaction that writes the order and its event."""
-        found = re.search(r"<<'SQL'\n(BEGIN;.*?COMMIT;\n)SQL\n", self.readme, re.DOTALL)
+    def send(self, url):
+        """Runs the quick start's psql command."""
+        found = re.search(r'^psql "\$DATABASE_URL".*?(?=\n```)', self.readme, re.DOTALL | re.MULTILINE)
         if not found:
-            raise Failed("README.md has no transaction to copy")
-        return found.group(1)
+            raise Failed("README.md has no command that sends an event")
+        self.step("send an event", found[0], lambda: run(["sh", "-c", found[0]], {"DATABASE_URL": url}))
 
 
 def install(way, folder):
@@ -82,35 +84,51 @@ def read(pillion, address):
         raise Failed(f"expected {EVENT}, but got: {done.stdout}{done.stderr}")
 
 
-def walk(way, pillion, folder):
-    postgres = Postgres(folder)
-    server = None
-    try:
-        postgres.query("DROP TABLE outbox")
-        way.step("create a table", ORDERS, lambda: postgres.query(ORDERS))
-        url = lambda typed: typed.replace("postgresql://postgres@localhost/shop", postgres.url)  # noqa: E731
-        way.step("prepare the database", INIT, lambda: run([pillion, *url(INIT).split()[1:]]))
-        port, console = free_ports(2)
-        command = [pillion, *url(RUN).split()[1:], "--listen", f"127.0.0.1:{port}", "--data-dir", f"{folder}/data",
-                   "--set", "log.min.free.bytes=0", "--set", f"ui.listen=127.0.0.1:{console}"]
-        log = f"{folder}/pillion.log"
-        def start():
-            program = Program("pillion run", command, log)
-            health = [pillion, "health", "--console", f"127.0.0.1:{console}"]
-            def ready():
-                program.check()
-                return subprocess.run(health, capture_output=True, check=False).returncode == 0
-            wait_for("pillion to be ready", ready, 60, 0.02)
-            return program
-        server = way.step("run it", RUN, start)
-        way.step("write an event", way.event(), lambda: postgres.query(way.event()))
-        way.step("read it", READ, lambda: read(pillion, f"127.0.0.1:{port}"))
-    finally:
-        if server:
-            server.stop()
-        postgres.stop()
+@contextlib.contextmanager
+def serving(way, typed, command, log):
+    """Runs a server on free ports. Yields the broker's address once it is ready."""
+    broker, console = (f"127.0.0.1:{port}" for port in free_ports(2))
+    flags = ["--listen", broker, "--set", "log.min.free.bytes=0", "--set", f"ui.listen={console}"]
+    with Program(typed, [*command, *flags], log) as server:
+        def ready():
+            server.check()
+            health = [command[0], "health", "--console", console]
+            return subprocess.run(health, capture_output=True, check=False).returncode == 0
+        way.step("start it", typed, lambda: wait_for("pillion to be ready", ready, 60, 0.02))
+        yield broker
     if server.process.returncode != 0:
         raise Failed(f"pillion ended with {server.process.returncode}: {tail(log)}")
+
+
+def take(url):
+    """Receives the first event with SQL."""
+    def taken():
+        return subprocess.run(["psql", "-XAt", url, "-c", TAKE], capture_output=True, text=True, check=False).stdout
+    row = wait_for("an event in received_events", taken, 60, 0.02).strip()
+    if row != 'OrderPlaced|42|{"total": 100}':
+        raise Failed(f"received another event: {row}")
+
+
+def quick_start(way, pillion, folder):
+    log = pathlib.Path(folder, "dev.log")
+    with serving(way, DEV, [pillion, *DEV.split()[1:]], log) as broker:
+        printed = re.compile(r"^PostgreSQL +(\S+)\n", re.MULTILINE)
+        url = wait_for("the database's URL", lambda: printed.search(log.read_text(encoding="utf-8")), 60, 0.02)[1]
+        way.send(url)
+        way.step("consume it", READ, lambda: read(pillion, broker))
+        way.step("receive it with SQL", TAKE, lambda: take(url))
+
+
+def main_command(way, pillion, folder):
+    postgres = Postgres(folder)
+    try:
+        postgres.query("DROP TABLE outbox")
+        command = [pillion, *RUN.replace(DATABASE, postgres.url).split()[1:], "--data-dir", f"{folder}/data"]
+        with serving(way, RUN, command, f"{folder}/run.log") as broker:
+            way.send(postgres.url)
+            way.step("consume it", READ, lambda: read(pillion, broker))
+    finally:
+        postgres.stop()
 
 
 def main():
@@ -123,12 +141,13 @@ def main():
     way = Way()
     try:
         pillion = install(way, folder) if asked.clone else os.path.abspath(asked.pillion)
-        walk(way, pillion, folder)
+        quick_start(way, pillion, folder)
+        print(f"{way.spent:8.2f} s  of waiting, from {'a clone' if asked.clone else 'the program'} to the first event")
+        main_command(way, pillion, folder)
     except Failed as failure:
         raise SystemExit(f"FAILED: {failure}") from None
     finally:
         shutil.rmtree(folder, ignore_errors=True)
-    print(f"{way.spent:8.2f} s  of waiting, from {'a clone' if asked.clone else 'the program'} to the first event")
 
 
 main()
