@@ -1,5 +1,6 @@
 """Sends and receives events with psycopg. Copy this file into each service."""
 
+# region: events
 import logging
 import os
 import signal
@@ -32,7 +33,6 @@ def emit(db: Database, aggregate: str, key: str, event_type: str, payload: objec
     )
 
 
-# region: take
 def handle_next(db: Database, handler: Handler) -> bool:
     """Handles one event in one transaction. Returns False if none is ready."""
     event = None
@@ -47,7 +47,6 @@ def handle_next(db: Database, handler: Handler) -> bool:
         log.exception("%r failed for the key %r", event["type"], event["key"])
         db.execute("SELECT received_events_fail(%s, %s)", [event["seq"], repr(error)])
     return event is not None
-    # endregion
 
 
 def serve(schema: str, handler: Handler) -> None:
@@ -67,3 +66,4 @@ def serve(schema: str, handler: Handler) -> None:
         except psycopg.OperationalError as error:
             log.warning("reconnecting in a second: %s", error)
             time.sleep(1)
+    # endregion

@@ -3,6 +3,7 @@
 Runs the order service, or orders a book that must be paid within TIMEOUT (default: '10 seconds').
 """
 
+# region: place
 import sys
 import uuid
 
@@ -19,7 +20,6 @@ provider.add_span_processor(BatchSpanProcessor(OTLPSpanExporter()))
 tracer = provider.get_tracer("orders")
 
 
-# region: place
 def place(customer: str, timeout: str = "10 seconds") -> None:
     order = str(uuid.uuid4())
     with tracer.start_as_current_span("place order"), connect("orders") as db, db.transaction():
@@ -64,7 +64,6 @@ def trace_context() -> str:
     carrier: dict[str, str] = {}
     propagate.inject(carrier)
     return "\n".join(f"{name}={value}" for name, value in carrier.items())
-    # endregion
 
 
 if __name__ == "__main__":
@@ -75,3 +74,4 @@ if __name__ == "__main__":
             place(*sys.argv[2:])
         case _:
             sys.exit(__doc__)
+    # endregion

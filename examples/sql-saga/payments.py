@@ -1,11 +1,11 @@
 """The payment service. It has no OpenTelemetry SDK, and continues each trace by copying a column."""
 
+# region: handle
 import json
 
 from events import Database, Event, emit, serve
 
 
-# region: handle
 def handle(db: Database, event: Event) -> None:
     order, trace_context = event["key"], event["tracingspancontext"]
     if event["type"] == "OrderPlaced":
@@ -20,8 +20,8 @@ def handle(db: Database, event: Event) -> None:
         if charge:
             db.execute("UPDATE accounts SET balance = balance + %(amount)s WHERE customer = %(customer)s", charge)
             emit(db, "payment", order, "PaymentRefunded", {}, trace_context)
-    # endregion
 
 
 if __name__ == "__main__":
     serve("payments", handle)
+    # endregion
