@@ -8,7 +8,7 @@ with = tests/peers/with.sh $(1) --
 with-if-asked = $(if $(filter-out 0 no false,$(PEERS)),$(call with,$(1)))
 
 .DEFAULT_GOAL := help
-.PHONY: help demo build test test-quick api test-needs test-portable lint lint-text soak format bench bench-compare bench-chart bench-cdc bench-capture bench-tracing backlog build-bench kubernetes kubernetes-updates simulate simulate-replicas replica-faults fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files deb static chaos-saga test-upgrade release-data differential rebalances schema-registry mirror bench-features bench-replicas bench-delivery bench-scaling test-balances bench-backups test-s3
+.PHONY: help demo build test test-quick api test-needs test-portable lint lint-text soak format bench bench-compare bench-chart bench-cdc bench-capture bench-tracing backlog build-bench kubernetes kubernetes-updates simulate simulate-replicas replica-faults fuzz outbox-examples suites outgrow kafka-files test-postgres test-setups cdc-on-kafka from-debezium capture-differential capture-takeover capture-kills broker-away chaos-cdc browser-tests newcomer trace-tests generated package-files dist deb static test-packages test-testcontainers chaos-saga test-upgrade release-data differential rebalances schema-registry mirror bench-features bench-replicas bench-delivery bench-scaling test-balances bench-backups test-s3
 
 help: ## List the targets
 	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed 's/:[^#]*## /\t/' | expand -t 22
@@ -59,8 +59,19 @@ package-files: ## Write completions and manual pages for packages to target/pack
 	for shell in bash zsh fish; do \
 		$(or $(PILLION),$(BUILD)/release/pillion) generate completions $$shell > target/package-files/pillion.$$shell; done
 
-deb: package-files ## Build the Debian package from target/release/pillion; needs cargo-deb (cargo install cargo-deb)
-	$(CARGO) deb --package pillion --no-build --no-strip --output target/debian/
+dist: ## Build an archive, a Debian package, a Python wheel and npm packages in target/dist; PILLION=program skips the build; SHOP=program, NPM_SCOPE=@name
+	@test -n "$(PILLION)" || $(CARGO) build --release --locked --package pillion
+	python3 -B packages/dist.py $(or $(PILLION),$(BUILD)/release/pillion) $(BUILD)/dist $(if $(SHOP),--shop $(SHOP)) $(if $(NPM_SCOPE),--npm-scope $(NPM_SCOPE))
+
+deb: package-files ## Build only the Debian package, in target/debian; PILLION=program
+	python3 -B packages/dist.py $(or $(PILLION),$(BUILD)/release/pillion) target/debian --only deb
+
+test-packages: ## Install each package in an empty directory, and test the pytest fixtures and the npm helper; PILLION=program
+	@test -n "$(PILLION)" || $(CARGO) build --package pillion
+	python3 -B tests/packages/run.py $(or $(PILLION),$(BUILD)/debug/pillion)
+
+test-testcontainers: ## Run the Testcontainers image under the stock Kafka modules; needs Docker and kcat; ONLY="java python node go", PILLION=program
+	PILLION="$(PILLION)" tests/testcontainers/run.sh $(ONLY)
 
 static: ## Build a statically linked binary with musl; TARGET=x86_64-unknown-linux-musl; needs musl-tools
 	$(CARGO) build --release --locked --package pillion --target $(or $(TARGET),x86_64-unknown-linux-musl)

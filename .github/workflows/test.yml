@@ -41,7 +41,7 @@ jobs:
           start() {
             pillion broker --data-dir "$RUNNER_TEMP/data" &
             broker=$!
-            for attempt in $(seq 100); do pillion topic list --timeout 1 && return; sleep 0.1; done
+            for _ in $(seq 100); do pillion topic list --timeout 1 && return; sleep 0.1; done
             return 1
           }
           start

@@ -1,0 +1,29 @@
+/// <reference lib="esnext.disposable" />
+
+export interface Options {
+  /** Runs `pillion dev`, which adds a PostgreSQL server and publishes its table `outbox`. */
+  postgres?: boolean;
+  /** Settings, as `pillion config keys` lists them. */
+  settings?: Record<string, string | number | boolean>;
+  /** Further command-line flags. */
+  args?: string[];
+  /** The longest time that the start may take, in milliseconds. The default is two minutes. */
+  timeout?: number;
+}
+
+export interface Broker extends AsyncDisposable {
+  /** The broker's address, such as `127.0.0.1:41234`. */
+  bootstrapServers: string;
+  /** The URL of the database. It is empty without `postgres`. */
+  postgresUrl: string;
+  /** Returns the end of the broker's log. */
+  log(): string;
+  /** Stops the broker and deletes its data. Rejects, with the log, if it had failed. */
+  stop(): Promise<void>;
+}
+
+/** Starts a broker on a free port of 127.0.0.1. It stops with this process at the latest. */
+export function start(options?: Options): Promise<Broker>;
+
+/** Returns the path of the `pillion` program for this platform. */
+export function executable(): string;

@@ -1,0 +1,98 @@
+// Starts a temporary pillion for tests. index.d.ts describes the interface.
+'use strict';
+
+const { spawn } = require('node:child_process');
+const { randomUUID } = require('node:crypto');
+const fs = require('node:fs');
+const os = require('node:os');
+const path = require('node:path');
+const { name, version } = require('./package.json');
+
+const DEFAULTS = { 'log.durability': 'async', 'log.min.free.bytes': 0, 'ui.listen': 'none' };
+// Other PILLION_* variables could point a test's broker at a real database, replica set or backup.
+const INHERITED = ['PILLION_LOG', 'PILLION_LOG_FORMAT', 'PILLION_POSTGRES_BINARIES'];
+const BROKER_READY = /^(\S+)\n/;
+const POSTGRES_READY = /^(\S+)\n.*?(postgresql:\/\/\S+)\s/s;
+const LOG_BYTES = 16 * 1024;
+
+function executable() {
+  const platform = `${name}-${process.platform}-${process.arch}`;
+  try {
+    return require.resolve(`${platform}/bin/pillion`);
+  } catch (cause) {
+    const file = `${platform.replace('@', '').replace('/', '-')}-${version}.tgz`;
+    throw new Error(`the pillion program for this platform is not installed. Install ./${file} from the same release.`, { cause });
+  }
+}
+
+async function start({ postgres = false, settings = {}, args = [], timeout = 120_000 } = {}) {
+  const flags = Object.entries({ ...DEFAULTS, ...settings }).map(([key, value]) => `--set=${key}=${value}`);
+  const command = [executable(), postgres ? 'dev' : 'broker', '--listen=127.0.0.1:0', ...args, ...flags];
+  const variables = Object.entries(process.env).filter(([key]) => INHERITED.includes(key) || !key.startsWith('PILLION_'));
+  const log = temporaryLog();
+  const supervisor = spawn('/bin/sh', [path.join(__dirname, 'supervise.sh'), ...command], {
+    stdio: ['pipe', 'pipe', log.descriptor],
+    env: Object.fromEntries(variables),
+    detached: true,
+  });
+  const exited = new Promise((resolve) => {
+    supervisor.on('exit', (code, signal) => resolve(code ?? signal));
+    supervisor.on('error', (error) => resolve(error.code));
+  }).finally(log.close);
+  // The supervisor's exit code reports why it could not be written to.
+  supervisor.stdin.on('error', () => {});
+  const shutDown = () => {
+    supervisor.ref();
+    supervisor.stdin.end();
+    return exited;
+  };
+
+  const ready = await readUntil(supervisor.stdout, postgres ? POSTGRES_READY : BROKER_READY, timeout).catch(async (error) => {
+    await shutDown();
+    throw new Error(`${error.message}. Its log:\n${log.read()}`);
+  });
+  // A broker that is never stopped must not keep the test runner alive.
+  [supervisor, supervisor.stdin, supervisor.stdout].forEach((handle) => handle.unref());
+
+  const stop = async () => {
+    const code = await shutDown();
+    if (code !== 0) throw new Error(`pillion exited with code ${code}. Its log:\n${log.read()}`);
+  };
+  const disposal = Symbol.asyncDispose ?? Symbol.for('Symbol.asyncDispose');
+  return { bootstrapServers: ready[1], postgresUrl: ready[2] ?? '', log: log.read, stop, [disposal]: stop };
+}
+
+function readUntil(stream, pattern, timeout) {
+  let timer;
+  let output = '';
+  return new Promise((resolve, reject) => {
+    timer = setTimeout(() => reject(new Error(`pillion did not start within ${timeout} ms`)), timeout);
+    stream.on('close', () => reject(new Error('pillion exited before it was ready')));
+    stream.on('data', (chunk) => {
+      output += chunk;
+      const match = pattern.exec(output);
+      if (match) resolve(match);
+    });
+  }).finally(() => clearTimeout(timer));
+}
+
+// The log is an unlinked file, because a pipe would block the broker while a test blocks the event loop.
+function temporaryLog() {
+  const file = path.join(os.tmpdir(), `pillion-test-${randomUUID()}.log`);
+  const descriptor = fs.openSync(file, 'ax+', 0o600);
+  fs.unlinkSync(file);
+  let final;
+  const read = () => {
+    if (final !== undefined) return final;
+    const buffer = Buffer.alloc(LOG_BYTES);
+    const start = Math.max(0, fs.fstatSync(descriptor).size - LOG_BYTES);
+    return buffer.toString('utf8', 0, fs.readSync(descriptor, buffer, 0, LOG_BYTES, start));
+  };
+  const close = () => {
+    final = read();
+    fs.closeSync(descriptor);
+  };
+  return { descriptor, read, close };
+}
+
+module.exports = { executable, start };

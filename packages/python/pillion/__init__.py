@@ -1,0 +1,121 @@
+"""Starts a temporary pillion for tests. Connect to it with any Kafka client."""
+
+from __future__ import annotations
+
+import importlib.metadata
+import os
+import re
+import selectors
+import subprocess
+import tempfile
+import time
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import IO, TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from typing import Self
+
+__all__ = ["Broker", "PillionError", "executable"]
+
+_DEFAULTS = {"log.durability": "async", "log.min.free.bytes": "0", "ui.listen": "none"}
+# Other PILLION_* variables could point a test's broker at a real database, replica set or backup.
+_INHERITED = ("PILLION_LOG", "PILLION_LOG_FORMAT", "PILLION_POSTGRES_BINARIES")
+_BROKER_READY = re.compile(rb"(\S+)\n")
+_POSTGRES_READY = re.compile(rb"(\S+)\n.*?(postgresql://\S+)\s", re.DOTALL)
+_LOG_BYTES = 16 * 1024
+
+
+class PillionError(RuntimeError):
+    """The broker did not start, or exited with an error. The message ends with its log."""
+
+
+def executable() -> Path:
+    """Returns the path of the `pillion` program that this package installed."""
+    recorded = [Path(file.locate()) for file in importlib.metadata.files("pillion") or [] if file.name == "pillion"]
+    # `pip install --target` moves the program after recording its path.
+    for path in [*recorded, Path(__file__).parent.parent / "bin" / "pillion"]:
+        if path.is_file():
+            return path.resolve()
+    raise PillionError("the pillion program is missing. Install the wheel again.")
+
+
+class Broker:
+    """A running broker on a free port of 127.0.0.1. It stops with `stop`, a `with` block, or this process.
+
+    With `postgres`, it runs `pillion dev`, which adds a PostgreSQL server and publishes its table `outbox`.
+    `settings` are those of `pillion config keys`, and `args` are further flags. `timeout` bounds the start, in seconds.
+    """
+
+    bootstrap_servers: str
+    postgres_url: str  # Empty without `postgres`.
+
+    def __init__(
+        self,
+        *,
+        postgres: bool = False,
+        settings: Mapping[str, object] | None = None,
+        args: Sequence[str] = (),
+        timeout: float = 120,
+    ) -> None:
+        command = [str(executable()), "dev" if postgres else "broker", "--listen=127.0.0.1:0", *args]
+        for key, value in {**_DEFAULTS, **(settings or {})}.items():
+            command.append(f"--set={key}={str(value).lower() if isinstance(value, bool) else value}")
+        self._log: IO[bytes] = tempfile.TemporaryFile()  # noqa: SIM115
+        self._final_log = ""
+        self._supervisor = subprocess.Popen(
+            ["/bin/sh", str(Path(__file__).with_name("supervise.sh")), *command],
+            bufsize=0,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=self._log,
+            env={name: text for name, text in os.environ.items() if name in _INHERITED or name[:8] != "PILLION_"},
+            start_new_session=True,
+        )
+        try:
+            ready = self._read_until(_POSTGRES_READY if postgres else _BROKER_READY, timeout)
+        except BaseException as error:
+            self._shut_down()
+            if isinstance(error, PillionError):
+                raise PillionError(f"{error}. Its log:\n{self.log()}") from None
+            raise
+        self.bootstrap_servers = ready[1].decode()
+        self.postgres_url = ready[2].decode() if postgres else ""
+
+    def log(self) -> str:
+        """Returns the end of the broker's log."""
+        if self._log.closed:
+            return self._final_log
+        start = max(0, os.fstat(self._log.fileno()).st_size - _LOG_BYTES)
+        return os.pread(self._log.fileno(), _LOG_BYTES, start).decode(errors="replace")
+
+    def stop(self) -> None:
+        """Stops the broker and deletes its data. Raises `PillionError` if it had failed."""
+        if not self._log.closed and (code := self._shut_down()) != 0:
+            raise PillionError(f"pillion exited with code {code}. Its log:\n{self.log()}")
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+    def _read_until(self, pattern: re.Pattern[bytes], timeout: float) -> re.Match[bytes]:
+        assert self._supervisor.stdout
+        deadline, output = time.monotonic() + timeout, b""
+        with selectors.DefaultSelector() as selector:
+            selector.register(self._supervisor.stdout, selectors.EVENT_READ)
+            while not (match := pattern.match(output)):
+                if not selector.select(deadline - time.monotonic()):
+                    raise PillionError(f"pillion did not start within {timeout} seconds")
+                if not (chunk := self._supervisor.stdout.read(4096)):
+                    raise PillionError("pillion exited before it was ready")
+                output += chunk
+        return match
+
+    def _shut_down(self) -> int:
+        # Closing the pipe is not enough, because a forked child of this process may hold it too.
+        self._supervisor.communicate(b"\n", timeout=120)
+        self._final_log = self.log()
+        self._log.close()
+        return self._supervisor.returncode

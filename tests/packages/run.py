@@ -1,0 +1,198 @@
+"""Packages a pillion program, installs each package outside the checkout, and follows an outbox row to a consumer.
+
+    tests/packages/run.py PILLION [unittest's arguments]
+
+It needs PostgreSQL with psql and npm, and on Linux dpkg and readelf. The first run downloads pytest.
+"""
+
+import json
+import os
+import platform
+import pwd
+import re
+import shutil
+import signal
+import struct
+import subprocess
+import sys
+import tempfile
+import unittest
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+ROOT = HERE.parent.parent
+sys.path[:0] = [str(ROOT / "tests/peers"), str(ROOT / "packages")]
+from executable import Unsupported, platform_of
+from harness import Program, run, wait_for
+
+PROGRAM = Path(sys.argv.pop(1)).resolve()
+PYTEST = "pytest==9.2.0"
+PYTEST_FILES = (ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / PYTEST).resolve()
+SCRATCH = Path(tempfile.mkdtemp(prefix="pillion-packages-")).resolve()
+# Programs that start a broker with PostgreSQL, print a line, and stop the broker when their input closes.
+PYTHON_RUNNER = "import pillion, sys; b = pillion.Broker(postgres=True); print(flush=True); sys.stdin.read(); b.stop()"
+NODE_RUNNER = (
+    "require('pillion').start({postgres: true}).then(b => {console.log(); process.stdin.resume().on('end', b.stop)})"
+)
+
+
+def setUpModule():
+    unittest.addModuleCleanup(shutil.rmtree, SCRATCH)
+    SCRATCH.chmod(0o755)
+    os.umask(0o022)
+    build(SCRATCH / "dist")
+
+
+def build(output, *options):
+    run([sys.executable, ROOT / "packages/dist.py", PROGRAM, output, "--compression=1", *options], seconds=600)
+
+
+def package(pattern):
+    (found,) = (SCRATCH / "dist").glob(pattern)
+    return found
+
+
+def needed_glibc():
+    """Returns the newest glibc version that readelf finds, or None for a static program."""
+    versions = re.findall(r"Name: GLIBC_2\.(\d+)", run(["readelf", "--version-info", PROGRAM]))
+    return max(map(int, versions), default=None)
+
+
+class Installation(unittest.TestCase):
+    """Runs in an empty directory, with an empty TMPDIR that must be empty again afterwards."""
+
+    def setUp(self):
+        self.home = Path(tempfile.mkdtemp(dir=SCRATCH))
+        self.temporary = self.home / "tmp"
+        self.temporary.mkdir()
+        self.temporary.chmod(0o1777)
+        self.home.chmod(0o755)
+        self.environment = {"TMPDIR": str(self.temporary), "NODE_DISABLE_COMPILE_CACHE": "1"}
+        for name in ("outbox.sh", "fixture_tests.py", "helper.test.mjs"):
+            shutil.copy(HERE / name, self.home)
+        os.chdir(self.home)
+        self.addCleanup(os.chdir, SCRATCH)
+
+    def tearDown(self):
+        self.assertEqual(self.leftovers(), [])
+
+    def leftovers(self):
+        processes = run(["ps", "-Aww", "-o", "command"]).splitlines()
+        return [line for line in processes if str(self.home) in line] + list(self.temporary.iterdir())
+
+    def check_main_job(self, pillion):
+        self.assertEqual(run([pillion, "--version"]), run([PROGRAM, "--version"]))
+        log = self.home / "dev.log"
+        command = [pillion, "dev", "--listen=127.0.0.1:0", "--set=ui.listen=none", "--set=log.min.free.bytes=0"]
+        with Program("pillion dev", command, log, self.environment) as dev:
+            banner = r"PostgreSQL +(postgresql://\S+)\nKafka +(\S+)\n"
+            url, address = wait_for("the addresses", lambda: dev.check() or re.search(banner, log.read_text())).groups()
+            run([self.home / "outbox.sh", pillion, address, url])
+            self.assertEqual(dev.stop(), 0)
+
+    def check_killed_runner(self, command, environment=None):
+        """Kills the process group of a test runner that is not root."""
+        nobody = pwd.getpwnam("nobody")
+        account = {"user": nobody.pw_uid, "group": nobody.pw_gid, "extra_groups": []} if os.geteuid() == 0 else {}
+        # Root's own interpreters and PostgreSQL may be out of another user's reach.
+        path = "/usr/local/bin:/usr/bin:/bin" if account else os.environ["PATH"]
+        variables = {"PATH": path, "HOME": str(self.home), **self.environment, **(environment or {})}
+        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+        with subprocess.Popen(command, env=variables, start_new_session=True, **pipes, **account) as runner:
+            self.assertEqual(runner.stdout.readline(), b"\n")
+            self.assertTrue(any("postgres -D" in str(it) for it in self.leftovers()))
+            os.killpg(runner.pid, signal.SIGKILL)
+        wait_for("the broker, PostgreSQL and their data to disappear", lambda: not self.leftovers())
+
+
+class Portable(Installation):
+    def test_archive(self):
+        run(["tar", "-xzf", package("*.tar.gz"), "--strip-components=1"])
+        self.assertTrue((self.home / "share/man/pillion.1").is_file())
+        self.check_main_job(self.home / "pillion")
+
+    def test_wheel(self):
+        run([sys.executable, "-m", "venv", "venv"])
+        pip = [self.home / "venv/bin/pip", "--disable-pip-version-check"]
+        if not PYTEST_FILES.is_dir():
+            run([*pip, "download", "--dest", "downloads", PYTEST], seconds=600)
+            shutil.move("downloads", PYTEST_FILES)
+        run([*pip, "install", "--no-compile", "--no-index", "--find-links", PYTEST_FILES, PYTEST, package("*.whl")])
+        run(["venv/bin/pytest", "-q", "--basetemp=pytest", "fixture_tests.py"], self.environment, seconds=600)
+
+        Path("failing.py").write_text("def test_fails(pillion_broker):\n    assert False\n")
+        failed = subprocess.run(["venv/bin/pytest", "failing.py"], capture_output=True, text=True, check=False)
+        self.assertRegex(failed.stdout, r"(?s)Captured stdout teardown.*127\.0\.0\.1")
+
+        run([*pip, "install", "--no-compile", "--no-index", "--target=target", package("*.whl")])
+        self.check_killed_runner(["python3", "-c", PYTHON_RUNNER], {"PYTHONPATH": str(self.home / "target")})
+
+    def test_npm_packages(self):
+        Path("package.json").write_text("{}")
+        install = ["npm", "install", "--offline", "--no-audit", "--cache=npm-cache"]
+        run([*install, package("pillion-[0-9]*.tgz")])
+        manifest = json.loads(Path("node_modules/pillion/package.json").read_text())
+        self.assertEqual([key for key in manifest if "dependencies" in key.lower()], [])
+        command = self.home / "node_modules/.bin/pillion"
+        self.assertIn("is not installed", subprocess.run(command, capture_output=True, text=True, check=False).stderr)
+
+        run([*install, package("pillion-[a-z]*.tgz")])
+        self.check_main_job(command)
+        run(["node", "--test", "helper.test.mjs"], self.environment, seconds=600)
+        self.check_killed_runner(["node", "-e", NODE_RUNNER])
+
+    def test_scoped_npm_package_depends_on_its_platform_package(self):
+        build("scoped", "--only=npm", "--npm-scope=@example")
+        main, native = (
+            json.loads(run(["tar", "-xzOf", file, "package/package.json"])) for file in sorted(Path("scoped").iterdir())
+        )
+        self.assertEqual(main["optionalDependencies"][native["name"]], native["version"])
+        self.assertTrue(all(name.startswith("@example/") for name in [main["name"], *main["optionalDependencies"]]))
+
+
+if platform.system() == "Linux":
+
+    class Linux(Installation):
+        def test_debian_package(self):
+            for directory in ("info", "updates"):
+                Path("system/var/lib/dpkg", directory).mkdir(parents=True)
+            dpkg = ["dpkg", f"--root={self.home}/system", "--log=dpkg.log"]
+            dpkg.append("--force-not-root,script-chrootless,depends,bad-path")
+            run([*dpkg, "--install", package("*.deb")])
+            self.assertEqual(run([*dpkg, "--verify", "pillion"]), "")
+            self.assertTrue(Path("system/usr/lib/systemd/system/pillion.service").is_file())
+            self.check_main_job(self.home / "system/usr/bin/pillion")
+            run([*dpkg, "--remove", "pillion"])
+            self.assertTrue(Path("system/etc/pillion/pillion.toml").is_file())
+            run([*dpkg, "--purge", "pillion"])
+            self.assertFalse(Path("system/etc/pillion").exists())
+
+        def test_packages_name_the_glibc_that_the_program_needs(self):
+            minor = needed_glibc()
+            self.assertIn(f"-manylinux_2_{minor or 17}_{platform.machine()}.", package("*.whl").name)
+            self.assertEqual("musllinux" in package("*.whl").name, minor is None)
+            depends = run(["dpkg-deb", "--field", package("*.deb"), "Depends"]).strip()
+            self.assertEqual(depends, f"libc6 (>= 2.{minor}), libgcc-s1" if minor else "")
+
+        def test_a_program_with_an_uncommon_library_is_refused(self):
+            with self.assertRaisesRegex(Unsupported, "it needs lib"):
+                platform_of(Path(shutil.which("bash")).read_bytes().replace(b"libc.so.6\0", b"libx.so.6\0"))
+
+
+class OtherPlatforms(unittest.TestCase):
+    def test_static_program(self):
+        header = b"\x7fELF\x02\x01".ljust(18, b"\0") + struct.pack("<H44x", 183)
+        self.assertEqual(platform_of(header).wheel_tags(), ["manylinux_2_17_aarch64", "musllinux_1_1_aarch64"])
+
+    def test_macos_version_is_never_rounded_down(self):
+        for cpu, command, tag in [
+            (0x01000007, (0x24, 16, 0x0A0C00, 0), "macosx_10_12_x86_64"),
+            (0x0100000C, (0x32, 16, 1, 0x0B0000), "macosx_11_0_arm64"),
+            (0x0100000C, (0x32, 16, 1, 0x0E0500), "macosx_15_0_arm64"),
+        ]:
+            header = struct.pack("<II8xI12x4I", 0xFEEDFACF, cpu, 1, *command)
+            self.assertEqual(platform_of(header).wheel_tags(), [tag])
+
+
+if __name__ == "__main__":
+    unittest.main()
