@@ -15,7 +15,7 @@ fn rows(text: &str) -> Vec<Vec<&str>> {
 
 #[test]
 fn clients_are_named_with_the_versions_that_were_tried() {
-    let page = read("docs/clients.md");
+    let page = read("docs/tested.md");
     for (client, manifest, written) in [
         ("kafka-clients", "tests/clients/run.sh", "java_client {}"),
         ("confluent-kafka", "tests/clients/python/requirements.txt", "confluent-kafka=={}"),
@@ -33,22 +33,22 @@ fn clients_are_named_with_the_versions_that_were_tried() {
         ("rdkafka (librdkafka)", "Cargo.toml", "rdkafka = \"{}\""),
     ] {
         let versions: Vec<&str> = rows(&page).iter().filter(|row| row[1] == client).map(|row| row[2]).collect();
-        assert!(!versions.is_empty(), "docs/clients.md does not name {client}");
+        assert!(!versions.is_empty(), "docs/tested.md does not name {client}");
         let manifest = read(manifest);
         // The suites have a version of their own.
         let is_tried = versions.iter().any(|version| manifest.contains(&written.replace("{}", version)));
-        assert!(is_tried, "{client} {versions:?} in docs/clients.md: another version is tried");
+        assert!(is_tried, "{client} {versions:?} in docs/tested.md: another version is tried");
     }
 }
 
 #[test]
 fn suites_have_the_results_of_their_last_run() {
-    let (page, results) = (read("docs/clients.md"), read("tests/suites/RESULTS.md"));
+    let (page, results) = (read("docs/tested.md"), read("tests/suites/RESULTS.md"));
     let mut held = 0;
     for result in rows(&results).iter().filter(|row| row.len() == 8 && row[3].parse::<u32>().is_ok()) {
         let (bar, passed) = (result[4], result[5]);
         let is_there = rows(&page).iter().any(|row| row.len() == 7 && row[3] == bar && row[4] == passed);
-        assert!(is_there, "docs/clients.md lacks {}: {passed} of {bar}", result[1]);
+        assert!(is_there, "docs/tested.md lacks {}: {passed} of {bar}", result[1]);
         held += 1;
     }
     assert!(held >= 9, "RESULTS.md has {held} suites");

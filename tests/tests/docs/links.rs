@@ -1,6 +1,6 @@
 //! Links between pages lead somewhere: to a file that is there, and to a heading that the page has.
 
-use crate::{pages, root};
+use crate::{pages, pages_in, root};
 
 /// A heading's name as Markdown's renderers make it.
 fn anchor(heading: &str) -> String {
@@ -37,9 +37,8 @@ fn complaints(page: &str, text: &str) -> Vec<String> {
 #[test]
 fn links_between_pages_lead_somewhere() {
     let mut found = Vec::new();
-    let others = ["CONTRIBUTING.md", "ARCHITECTURE.md", "CHANGELOG.md", "bench/README.md", "tests/README.md"];
-    for page in pages().iter().map(String::as_str).chain(others) {
-        found.extend(complaints(page, &std::fs::read_to_string(root().join(page)).unwrap()));
+    for page in [".", "docs", "docs/contributing", "bench", "tests"].into_iter().flat_map(pages_in) {
+        found.extend(complaints(&page, &std::fs::read_to_string(root().join(&page)).unwrap()));
     }
     assert!(found.is_empty(), "{}", found.join("\n"));
 }

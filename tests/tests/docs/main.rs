@@ -29,11 +29,16 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// README.md and whatever is in docs/.
+/// The Markdown files directly in a folder, as paths from the repository's root.
+fn pages_in(folder: &str) -> Vec<String> {
+    let listed = std::fs::read_dir(root().join(folder)).unwrap();
+    let names = listed.map(|entry| format!("{folder}/{}", entry.unwrap().file_name().to_string_lossy()));
+    names.filter(|name| name.ends_with(".md")).collect()
+}
+
+/// The manual: README.md and the pages in docs/.
 fn pages() -> Vec<String> {
-    let listed = std::fs::read_dir(root().join("docs")).unwrap();
-    let names = listed.map(|entry| format!("docs/{}", entry.unwrap().file_name().to_string_lossy()));
-    let mut pages: Vec<String> = names.filter(|name| name.ends_with(".md")).collect();
+    let mut pages = pages_in("docs");
     pages.push("README.md".to_owned());
     pages.sort();
     pages
@@ -56,9 +61,9 @@ macro_rules! page_tests {
 }
 
 page_tests! {
-    readme backups clients commands comparison configuration connector debezium deployment failover getting_started kafka
-    limits monitoring operations outbox performance postgres queues replica_sets saga scheduled_events security storage
-    subscriptions tables testing timeline tracing troubleshooting
+    readme backups clients commands comparison configuration connector debezium deployment failover getting_started
+    installation kafka limits monitoring operations outbox performance postgres queues replica_sets saga scheduled_events
+    security storage subscriptions tables tested testing timeline tracing troubleshooting
 }
 
 fn path_of(test: &str) -> String {
