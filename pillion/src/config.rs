@@ -35,7 +35,7 @@ pub(crate) use effective::effective;
 pub(crate) use file::{read_text, read_toml};
 pub(crate) use fixed::FixedSettings;
 pub(crate) use keys::{
-    AUTO_INIT, BACKUP_URL, BOOTSTRAP_SERVERS, CAPTURE, CLUSTER_POSTGRES, Key, LISTENERS, LOG_DIRS, POSTGRES_URL,
+    AUTO_INIT, BACKUP_URL, BOOTSTRAP_SERVERS, CAPTURE, CLUSTER_POSTGRES, LISTENERS, LOG_DIRS, POSTGRES_URL,
     PUBLICATION_NAME, Part, SCHEDULE_OUTBOX_TABLE, SCHEDULE_TABLE, SLOT_NAME, TABLE_INCLUDE_LIST, all as keys,
     environment_name,
 };

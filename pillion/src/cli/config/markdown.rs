@@ -1,63 +1,62 @@
-//! docs/configuration.md, written from the table of keys.
-
-use std::fmt::Write as _;
+//! docs/configuration.md, written from `page.md` and the tables of settings.
 
 use pillion_cdc::ConnectorConfig;
 use pillion_cdc::internal::subscription::subscription_settings;
 use pillion_settings::Description;
 
-use crate::config::{self, Key, Part};
+use crate::config;
 
-/// The text above the tables.
-const INTRODUCTION: &str = include_str!("introduction.md");
+/// The page's text. A line `@SECTION: PREFIX…` stands for the table of one subject. Each setting of that section is
+/// listed under the longest prefix of its key.
+const PAGE: &str = include_str!("page.md");
 
 /// The whole page.
 pub(super) fn document() -> String {
-    let mut page = INTRODUCTION.to_owned();
-    for (part, title, words) in [
-        (Part::Process, "Process settings", "These apply to `pillion run`, `broker`, `cdc` and `dev`."),
-        (
-            Part::Broker,
-            "Broker settings",
-            "Names and defaults are Kafka's, with [some differences](clients.md#differences-from-kafka). Most `ssl.*` and \
-             `sasl.*` keys can be set for one listener as `listener.name.<listener>.<key>`. `ssl.keystore.*`, \
-             `ssl.truststore.*`, `ssl.key.password` and `sasl.jaas.config` are listed with the connector, and apply to the \
-             broker instead if it has a [secured listener](security.md#listeners).",
-        ),
-        (
-            Part::Connector,
-            "Connector settings",
-            "Names are Debezium's and Kafka's where they have one. `connector.<name>.<key>`, or a `[connector.<name>]` \
-             section, sets a key for one connector. `topic.creation.<group>.<setting>` works as in Kafka Connect. See \
-             also the [connector reference](connector.md).",
-        ),
-    ] {
-        write_section(&mut page, title, words, |key| key.part == part && !ConnectorConfig::is_table_option(key.name));
-    }
-    let words = "These apply only to a connector with `capture=tables`, which refuses the outbox's keys: `snapshot`, \
-                 `message.prefix`, those for polling and those of the router. A named connector inherits only the keys of \
-                 its own kind, and `table.include.list` and `dead.letter.topic` only if the top-level `capture` equals its \
-                 own. Table connectors that publish to one cluster need different values of `topic.prefix`.";
-    write_section(&mut page, "Table capture settings", words, |key| ConnectorConfig::is_table_option(key.name));
-    let words = "Write these in a `[subscription.<name>]` section, as `subscription.<name>.<key>`, or as \
-                 `PILLION_SUBSCRIPTION_<NAME>_<KEY>`. A [subscription](subscriptions.md) also takes `postgres.url`, \
-                 `database.*`, `bootstrap.servers` and the connector's TLS and SASL keys, and inherits their top-level values.";
-    write_section(&mut page, "Subscription settings", words, |_| false);
-    page.extend(subscription_settings().map(row));
-    page
+    PAGE.lines().map(|line| if line.starts_with('@') { table(line) } else { format!("{line}\n") }).collect()
 }
 
-fn write_section(page: &mut String, title: &str, words: &str, is_listed: impl Fn(&Key) -> bool) {
-    // Writing to a String cannot fail.
-    let _ = write!(page, "\n## {title}\n\n{words}\n\n| Key | Values | Default | Change | Description |\n|-|-|-|-|-|\n");
-    page.extend(config::keys().iter().filter(|key| is_listed(key)).map(|key| row(key)));
+/// Every setting, with its section.
+fn settings() -> impl Iterator<Item = (&'static str, &'static Description)> {
+    let plain = config::keys().iter().map(|key| {
+        (if ConnectorConfig::is_table_option(key.name) { "tables" } else { super::part(key.part) }, key.description)
+    });
+    plain.chain(subscription_settings().map(|setting| ("subscription", setting)))
+}
+
+/// The line of [`PAGE`] that lists a setting.
+fn subject(section: &str, key: &str) -> Option<&'static str> {
+    let marker = format!("@{section}: ");
+    let matches = PAGE.lines().filter_map(|line| {
+        let prefixes = line.strip_prefix(&marker)?.split(' ');
+        Some((prefixes.filter(|prefix| key.starts_with(prefix)).map(str::len).max()?, line))
+    });
+    matches.max().map(|(_, line)| line)
+}
+
+fn table(line: &str) -> String {
+    let listed = settings().filter(|(section, setting)| subject(section, setting.name) == Some(line));
+    let rows: String = listed.map(|(_, setting)| row(setting)).collect();
+    format!("| Key | Values | Default | Change | Description |\n|-|-|-|-|-|\n{rows}")
 }
 
 fn row(key: &Description) -> String {
     let change = super::change(key.change);
-    let default = key.default_value().map_or_else(String::new, |default| format!("`{default}`"));
+    let default = match key.default_value() {
+        Some(default) if default.parse() == Ok(i64::MAX) => "no limit".to_owned(),
+        Some(default) => format!("`{default}`"),
+        None => String::new(),
+    };
+    let values = without_huge_maximum(&key.expected).unwrap_or_else(|| key.expected.clone());
     let cell = |text: &str| text.replace('|', "\\|");
-    format!("| `{}` | {} | {default} | {change} | {} |\n", key.name, cell(&key.expected), cell(key.documentation))
+    format!("| `{}` | {} | {default} | {change} | {} |\n", key.name, cell(&values), cell(key.documentation))
+}
+
+/// Shortens "from MIN to MAX" to "of at least MIN" if the maximum is too large to matter to a reader.
+fn without_huge_maximum(expected: &str) -> Option<String> {
+    let (noun, range) = expected.split_once(" from ")?;
+    let (min, rest) = range.split_once(" to ")?;
+    let (max, rest) = rest.split_at(rest.find(',').unwrap_or(rest.len()));
+    (max.parse::<i128>().ok()? >= i32::MAX.into()).then(|| format!("{noun} of at least {min}{rest}"))
 }
 
 #[cfg(test)]
@@ -72,5 +71,20 @@ mod tests {
             written == document(),
             "docs/configuration.md is out of date: run `pillion config keys --markdown > docs/configuration.md`"
         );
+    }
+
+    #[test]
+    fn every_setting_has_a_subject() {
+        let missing = settings().filter(|(section, setting)| subject(section, setting.name).is_none());
+        let missing: Vec<_> = missing.map(|(_, setting)| setting.name).collect();
+        assert_eq!(missing, [""; 0], "add these keys to a subject in pillion/src/cli/config/page.md");
+    }
+
+    #[test]
+    fn only_huge_maximums_are_omitted() {
+        let page = document();
+        assert!(!page.contains(&format!(" to {}", u64::MAX)) && !page.contains(&format!(" to {}", i32::MAX)));
+        assert!(page.contains("| `log.min.free.bytes` | a whole number of at least 0, or -1 for "));
+        assert!(page.contains("| `cluster.size` | a whole number from 2 to 3 |"));
     }
 }
