@@ -116,10 +116,11 @@ impl BrokerState {
         // A group that consumes its own dead-letter topic would otherwise fill it for ever.
         if let Some((source, topic)) = source.zip(topic).filter(|(source, topic)| source.topic() != topic) {
             let (broker, group, letters) = (Arc::clone(self), Arc::clone(&key.group), runs.clone());
+            let source_id = key.topic_id;
             let write = move || {
                 let target = broker.dead_letter_topic(&topic)?;
                 let (copies, pool) = (config.share.copies_dead_letters, &broker.partitions.decompression);
-                let writer = DeadLetters::new(&group, &source, &target, copies, pool);
+                let writer = DeadLetters::new(&group, (&source, source_id), &target, copies, pool);
                 Ok::<_, Obstacle>(writer.withholding(!broker.may_copy(&config, source.topic())).write(&letters))
             };
             let written = tokio::task::spawn_blocking(write).await.map_err(|_| Obstacle::Stopping)??;

@@ -13,6 +13,7 @@ use pillion_wire::records::{
     RecordsError, StreamLimits, StreamedRecord, TimestampType,
 };
 use thiserror::Error;
+use uuid::Uuid;
 
 use crate::coordinator::share::window::{Run, State};
 use crate::metadata::catalogue::Topic;
@@ -64,6 +65,8 @@ pub(crate) struct Written {
 pub(crate) struct DeadLetters<'a> {
     group: &'a str,
     source: &'a Partition,
+    /// With the group and the position, it identifies the copies of a letter that a crash has repeated.
+    source_id: Uuid,
     target: &'a Topic,
     copies: bool,
     withholds: bool,
@@ -77,7 +80,7 @@ pub(crate) struct DeadLetters<'a> {
 impl<'a> DeadLetters<'a> {
     pub(crate) fn new(
         group: &'a str,
-        source: &'a Partition,
+        (source, source_id): (&'a Partition, Uuid),
         target: &'a Topic,
         copies: bool,
         pool: &'a DecompressionPool,
@@ -88,6 +91,7 @@ impl<'a> DeadLetters<'a> {
         Self {
             group,
             source,
+            source_id,
             target,
             copies,
             withholds: false,
@@ -215,6 +219,7 @@ impl<'a> DeadLetters<'a> {
             ("group", self.group.to_owned()),
             ("delivery.count", run.count.to_string()),
             ("message", message.to_owned()),
+            ("topic.id", self.source_id.simple().to_string()),
         ];
         let context = context.into_iter().chain(omitted.map(|reason| ("copy.omitted", reason.to_owned())));
         let header = |(name, value): (&str, String)| RecordHeader {
