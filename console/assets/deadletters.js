@@ -36,8 +36,8 @@ export function deadLetters(scope, settings) {
     openForm({ title: "Replay dead letter", content, action: "Replay now", submit: async () => {
       const edits = inputs.filter(({ input, initial }) => input.value !== initial).map(({ name, input }) => [name, input.value]);
       const correction = scope.connector ? { columns: edits } : Object.fromEntries(edits);
-      const { alreadyReplayed } = await send("replay", one, correction);
-      setText(status, alreadyReplayed ? "That letter was already replayed." : `The event was written to ${correction.topic ?? one.origin} again.`);
+      const { alreadyReplayed, warning } = await send("replay", one, correction);
+      setText(status, alreadyReplayed ? "That letter was already replayed." : `The event was written to ${correction.topic ?? one.origin} again.${warning ? ` Warning: ${warning}.` : ""}`);
       await update();
     } });
   }

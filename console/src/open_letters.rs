@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use pillion_cdc::State;
 use pillion_cdc::internal::letters::{LetterError, count_open};
-use pillion_cdc::{OnError, State};
 use tokio::time::Instant;
 
 use crate::watched::Watched;
@@ -16,8 +16,7 @@ const RECOUNT_INTERVAL: Duration = Duration::from_secs(15);
 /// Counts when a connector starts a session or writes a letter, and periodically while letters are open.
 pub(crate) async fn keep_counting(watched: Watched) {
     let mut last = BTreeMap::<String, ((u64, u64), Option<Instant>)>::new();
-    // The cluster logs each denial, so a denied count is repeated only after the page has read the letters.
-    let mut denied = BTreeSet::new();
+    let mut warned = BTreeSet::new();
     loop {
         let started = Instant::now();
         for connector in watched.connectors() {
@@ -26,20 +25,19 @@ pub(crate) async fn keep_counting(watched: Watched) {
                 ((seen.sessions, seen.dead_letters), watched.open_letters().get(topic) > Some(&0));
             let is_due = match last.get(&connector.name) {
                 Some((before, due)) => *before != counters || due.map_or(is_open, |due| due <= started),
-                None => is_open || connector.config.on_error == OnError::DeadLetter && seen.state != State::Starting,
+                // Letters may be open from a run with another `on.error`.
+                None => is_open || seen.state != State::Starting,
             };
-            if !is_due || denied.contains(&connector.name) && !watched.open_letters().contains_key(topic) {
+            if !is_due {
                 continue;
             }
             let counted = count_open(&connector.config).await;
-            if let Err(LetterError::Forbidden(_)) = &counted
-                && denied.insert(connector.name.clone())
+            if let Err(LetterError::Forbidden(reason)) = &counted
+                && warned.insert(connector.name.clone())
             {
-                tracing::warn!(
-                    "cannot count the open dead letters; run `pillion acl grant USER --dead-letters {topic}` and restart"
-                );
+                tracing::warn!("the open dead letters are not counted: {reason}");
             }
-            let repeats = !matches!(counted, Ok(0) | Err(LetterError::Forbidden(_)));
+            let repeats = !matches!(counted, Ok(0));
             watched.set_open_letters(topic, counted.ok());
             last.insert(connector.name, (counters, repeats.then(|| Instant::now() + RECOUNT_INTERVAL)));
         }

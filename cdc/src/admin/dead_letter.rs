@@ -143,8 +143,8 @@ pub async fn write_back(config: &ConnectorConfig, letter: &DeadLetter) -> Result
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Attempt {
     transaction: i64,
-    /// The id of the row that it replaced.
-    replaced: Option<String>,
+    /// The id of the row that it wrote.
+    row: Option<String>,
 }
 
 /// Writes one letter's row. Dropping it before the commit rolls back.
@@ -188,8 +188,7 @@ impl<'a> RowWriter<'a> {
         };
         let transaction = client.query_one("select txid_current()", &[]).await?.try_get(0)?;
         let id = letter.row.as_ref().and_then(|row| row.get(&config.router.event_id)?.as_str());
-        let replaced = id.filter(|id| is_replaced && id.len() <= 1024).map(str::to_owned);
-        Ok((is_replaced, Attempt { transaction, replaced }))
+        Ok((is_replaced, Attempt { transaction, row: id.filter(|id| id.len() <= 1024).map(str::to_owned) }))
     }
 
     pub(super) async fn commit(self) -> Result<(), WriteBackError> {
@@ -200,7 +199,8 @@ impl<'a> RowWriter<'a> {
         let (client, truncated) = (self.control.client(), &self.letter.truncated);
         let mut row = self.letter.row.clone().filter(|row| !row.is_empty()).ok_or(WriteBackError::NoRow)?;
         let table = self.table().await?;
-        row.retain(|column, _| table.attribute(column).is_none_or(|attribute| !attribute.is_generated));
+        // A column that a migration has removed since is omitted only if that loses nothing.
+        row.retain(|column, value| table.attribute(column).map_or(!value.is_null(), |it| !it.is_generated));
         let table = table.name().quoted();
         let types = column_types(client, &table).await?;
         let (delete, insert) = statements(&table, &self.config.router.event_id, &row, &types, truncated)?;
@@ -227,7 +227,7 @@ impl<'a> RowWriter<'a> {
         catalog.tables.into_iter().find(has_row).ok_or_else(|| WriteBackError::ForeignTable(name.clone()))
     }
 
-    /// `None` if the attempt is still running after ten seconds, or the server has discarded its status.
+    /// `None` if the attempt is still running after ten seconds, or nothing shows its outcome.
     pub(super) async fn has_committed(&self, attempt: &Attempt) -> Result<Option<bool>, WriteBackError> {
         let query = format!("select txid_status({})", attempt.transaction);
         for _ in 0..100 {
@@ -237,24 +237,23 @@ impl<'a> RowWriter<'a> {
                 row => row?.try_get(0)?,
             };
             match status.as_deref() {
-                Some("committed") => return Ok(Some(!self.has_older_row(attempt).await?)),
+                Some("committed") | None => return self.has_written_row(attempt).await,
                 Some("aborted") => return Ok(Some(false)),
                 Some(_) => tokio::time::sleep(Duration::from_millis(100)).await,
-                None => break,
             }
         }
         Ok(None)
     }
 
-    /// A server reuses the id of a transaction that it lost. The row that the attempt deleted then still exists.
-    async fn has_older_row(&self, attempt: &Attempt) -> Result<bool, WriteBackError> {
-        let Some(id) = &attempt.replaced else { return Ok(false) };
+    /// A server reuses the id of a transaction that it lost, so only the row proves a commit, and an older row its loss.
+    async fn has_written_row(&self, attempt: &Attempt) -> Result<Option<bool>, WriteBackError> {
+        let Some(id) = &attempt.row else { return Ok(None) };
         let query = format!(
-            "select exists (select from {} where {} = {} and age(xmin) > age('{}'::xid))",
+            "select bool_or(case when xmin = {own} then true when age(xmin) > age({own}) then false end) from {} where {} = {}",
             self.table().await?.name().quoted(),
             identifier(&self.config.router.event_id),
             literal(id),
-            attempt.transaction as u32
+            own = format_args!("'{}'::xid", attempt.transaction as u32)
         );
         Ok(self.control.client().query_one(&query, &[]).await?.try_get(0)?)
     }

@@ -9,7 +9,7 @@ use axum::extract::rejection::JsonRejection;
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use pillion_cdc::internal::letters::{self, Correction, Letter, LetterError, LetterState, Outcome, Resolver, States};
+use pillion_cdc::internal::letters::{self, Correction, Letter, LetterError, LetterState, Outcome, Resolver};
 use pillion_cdc::outbox::{DeadLetter, WriteBackError};
 use pillion_client::{Client, ConsumedRecord};
 use serde::Deserialize;
@@ -92,23 +92,18 @@ pub(super) async fn list(
     Query(listing): Query<Listing>,
 ) -> Result<Json<Value>, ApiError> {
     let scope = Scope::of(&api, listing.connector.as_deref(), listing.topic.as_deref()).await?;
-    let (states, warning) = match States::read(&scope.client, &scope.topic).await {
-        Err(LetterError::Forbidden(reason)) => (None, Some(reason)),
-        read => (Some(read?), None),
-    };
+    let clients = (&api.cluster.for_leader().await?, &scope.client);
     let (mut total, mut open, mut listed) = (0_u64, 0, BTreeMap::new());
-    letters::scan(&api.cluster.for_leader().await?, &scope.topic, record_bytes(&memory), |record| {
-        let state = states.as_ref().map(|states| states.of(record));
+    let warning = letters::scan_with_states(clients, &scope.topic, record_bytes(&memory), |record, state| {
         let is_open = state == Some(LetterState::Open);
         (total, open) = (total + 1, open + u64::from(is_open));
         listed.insert((is_open, record.timestamp_ms, record.offset, record.partition), summary(&scope, record, state));
         if listed.len() > LISTED_MAX {
             listed.pop_first();
         }
-        Ok(())
     })
     .await?;
-    let (open, listed) = (states.map(|_| open), Vec::from_iter(listed.into_values().rev()));
+    let (open, listed) = (warning.is_none().then_some(open), Vec::from_iter(listed.into_values().rev()));
     if scope.connector.is_some() {
         api.watched.set_open_letters(&scope.topic, open);
     }
@@ -165,6 +160,7 @@ pub(super) async fn replay(
     }
     let (scope, record) = change.find(&api, &memory).await?;
     let mut resolver = Resolver::open(&scope.client, &scope.topic, record_bytes(&memory)).await?;
+    resolver.load([Letter(&record).id()].into()).await?;
     let outcome = match &scope.connector {
         Some(connector) => resolver.replay_row(&connector.config, &record, &change.correction).await?,
         None => resolver.replay_record(&record, &change.correction).await?,
@@ -173,6 +169,7 @@ pub(super) async fn replay(
         "replaced": outcome == Outcome::Replaced,
         "alreadyReplayed": outcome == Outcome::AlreadyReplayed,
         "table": scope.connector.as_ref().and(Letter(&record).origin()),
+        "warning": resolver.warning(),
     })))
 }
 
@@ -184,6 +181,7 @@ pub(super) async fn dismiss(
 ) -> Result<Json<Value>, ApiError> {
     let (scope, record) = change.find(&api, &memory).await?;
     let mut resolver = Resolver::open(&scope.client, &scope.topic, record_bytes(&memory)).await?;
+    resolver.load([Letter(&record).id()].into()).await?;
     resolver.dismiss(&[Letter(&record).id()]).await?;
     Ok(Json(json!({ "state": resolver.state(&record) })))
 }

@@ -8,7 +8,7 @@ use anyhow::Result;
 use clap::{Args, FromArgMatches};
 use pillion_client::SecurityConfig;
 
-use super::cluster::{BOOTSTRAP_ALIASES, Cluster, ClusterFlags};
+use super::cluster::{BOOTSTRAP_ALIASES, ClusterFlags};
 use super::profile::store::Profiles;
 use super::security;
 use crate::config::{self, Configuration, Layers, Process};
@@ -27,13 +27,13 @@ pub(super) struct AccessFlags {
 }
 
 impl AccessFlags {
-    /// The cluster that these flags select in a command without a configuration, such as `pillion topic list`.
-    pub(super) fn unconfigured_cluster(&self) -> Result<Cluster> {
+    /// These flags as those of a command that needs no connector, such as `pillion status`.
+    pub(super) fn cluster_flags(&self) -> Result<ClusterFlags> {
         let file = self.command_config.as_ref().map(|path| path.to_string_lossy().into_owned());
         let flags = [("bootstrap", &self.bootstrap), ("profile", &self.profile), ("command-config", &file)];
         let flags = flags.iter().filter_map(|(name, value)| Some(format!("--{name}={}", value.as_ref()?)));
         let command = ClusterFlags::augment_args(clap::Command::new("pillion").no_binary_name(true));
-        ClusterFlags::from_arg_matches(&command.try_get_matches_from(flags)?)?.resolve()
+        Ok(ClusterFlags::from_arg_matches(&command.try_get_matches_from(flags)?)?)
     }
 
     /// Sets the top-level keys.

@@ -10,6 +10,7 @@ use pillion_cdc::{ConnectorConfig, PostgresUrl};
 
 use super::cluster_access::{AccessFlags, of_own_connectors};
 use super::flags::{ConfigurationFlags, SourceFlags};
+use super::status::configured::Configured;
 use crate::config::{Configuration, Layers, Parts, Process};
 
 /// The database, the cluster and the settings of one connector or several.
@@ -50,16 +51,24 @@ impl ConnectorsFlags {
         Ok((self.read(&self.source)?, super::subscription::with_access(layers, &self.access, &self.process())?))
     }
 
-    /// As [`Self::all`], but none if the command was given no configuration and no database.
+    /// As [`Self::all`], but none if the command was given no database and no configuration with one.
     pub(super) fn configured(&self) -> Result<Vec<Chosen>> {
         let is_named = !self.configuration.config.is_empty() || self.source.connector.is_some();
         let has_database = self.layers(|layers| self.source.add_to(layers)).has("postgres.url");
-        if is_named || has_database { self.all() } else { Ok(Vec::new()) }
+        if !is_named && !has_database {
+            return Ok(Vec::new());
+        }
+        let is_broker_only = || !has_database && self.without_connector().is_ok_and(|(it, _)| it.connectors.is_empty());
+        self.all().or_else(|error| if is_broker_only() { Ok(Vec::new()) } else { Err(error) })
     }
 
     /// The cluster for a command that found no connector.
     pub(super) fn cluster_without_connector(&self) -> Result<super::cluster::Cluster> {
-        self.access.unconfigured_cluster()
+        Ok(self.without_connector()?.1)
+    }
+
+    fn without_connector(&self) -> Result<(Configured, super::cluster::Cluster)> {
+        Configured::read(&self.access.cluster_flags()?, &self.source, &self.configuration)
     }
 
     /// Those that are meant and read an outbox, one at least.

@@ -2,6 +2,7 @@
 
 mod dismiss;
 mod found;
+mod location;
 mod replay;
 mod selection;
 
@@ -10,13 +11,13 @@ use std::io::{BufWriter, Write};
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use pillion_cdc::ConnectorConfig;
-use pillion_cdc::internal::letters::{Letter, LetterError, States, count_open};
+use pillion_cdc::internal::letters::{Letter, LetterError, LetterId, States, count_open};
 use pillion_cdc::outbox::{DeadLetter, Health};
 use pillion_client::Client;
 use serde_json::{Value, json};
 
 use self::found::{Found, LETTERS_MAX, Place, held_bytes_max, locate, read, scan};
-use super::cluster::ClusterFlags;
+use self::location::LocationFlags;
 use super::consume::{record_document, write_pretty};
 use super::process::{self, Kind};
 use super::text::{Table, escaped, instant, write_json};
@@ -26,6 +27,9 @@ const DEFAULT_TOPIC: &str = "outbox.dead-letter";
 
 /// The memory of a listed row apart from its text: a JSON object, or the cells of a table being laid out.
 const ROW_BYTES: usize = 3 << 10;
+
+/// A listed letter: its order, its identity and its JSON.
+type Row = ((i64, Place), LetterId, Value);
 
 /// List, replay and dismiss the dead letters of connectors and share groups
 #[derive(Debug, Args)]
@@ -60,11 +64,9 @@ enum Command {
 #[command(after_help = "\
 Examples:
   pillion dead-letter list
+  pillion dead-letter list --config pillion.toml --state open
   pillion dead-letter list --table public.outbox --reason topic --json")]
 struct List {
-    /// Dead-letter topic (dead.letter.topic)
-    #[arg(long, value_name = "TOPIC", default_value = DEFAULT_TOPIC)]
-    topic: String,
     /// List only rows of this table
     #[arg(long, value_name = "SCHEMA.TABLE")]
     table: Option<String>,
@@ -78,7 +80,7 @@ struct List {
     #[arg(short = 'J', long)]
     json: bool,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    location: LocationFlags,
 }
 
 /// Show dead letters in full, including the row
@@ -91,14 +93,11 @@ struct Show {
     /// Positions, as `pillion dead-letter list` shows them
     #[arg(required = true, value_name = "PARTITION:OFFSET")]
     places: Vec<Place>,
-    /// Dead-letter topic (dead.letter.topic)
-    #[arg(long, value_name = "TOPIC", default_value = DEFAULT_TOPIC)]
-    topic: String,
     /// Print one JSON object per line
     #[arg(short = 'J', long)]
     json: bool,
     #[command(flatten)]
-    cluster: ClusterFlags,
+    location: LocationFlags,
 }
 
 impl Arguments {
@@ -115,34 +114,35 @@ impl Arguments {
 impl List {
     /// Prints the rows sorted by time. Where they do not fit into memory together, each page is sorted by itself.
     async fn execute(self) -> Result<()> {
-        let client = self.cluster.connect().await?;
+        let (client, topic) = self.location.connect().await?;
+        let mut states = StateReader { client: &client, topic: &topic, is_denied: false };
         let (mut page, mut bytes, bytes_max) = (Vec::new(), 0, held_bytes_max());
         let topics = client.admin().list_topics().await?;
-        if topics.iter().any(|known| known.name == self.topic) {
-            let states = match self.state {
-                Some(_) => Some(States::read(&client, &self.topic).await?),
-                None => permitted_states(&client, &self.topic).await?,
-            };
-            scan(&client, &self.topic, &[], |one| {
-                let row = summary(&one, one.letter().as_ref(), states.as_ref());
+        if topics.iter().any(|known| known.name == topic) {
+            scan(&client, &topic, &[], async |one| {
+                let row = summary(&one, one.letter().as_ref());
                 if !self.is_wanted(&row) {
                     return Ok(());
                 }
                 if bytes > bytes_max || page.len() >= LETTERS_MAX {
-                    self.print(std::mem::take(&mut page))?;
+                    let full = self.with_states(std::mem::take(&mut page), &mut states).await?;
+                    if !full.is_empty() {
+                        self.print(full)?;
+                    }
                     bytes = 0;
                 }
                 bytes += ROW_BYTES + 4 * row.to_string().len();
-                page.push((one.order(), row));
+                page.push((one.order(), one.letter_id(), row));
                 Ok(())
             })
             .await?;
         }
+        let page = self.with_states(page, &mut states).await?;
         // Table connectors and share groups have topics of their own, and an empty list would hide them.
         let has_letters =
             |name: &str| name.starts_with("dlq.") || name.ends_with(".dead-letter") && !name.starts_with("__");
-        let mut others = topics.iter().filter(|known| known.name != self.topic && has_letters(&known.name));
-        if let Some(other) = others.next().filter(|_| self.topic == DEFAULT_TOPIC && !self.json) {
+        let mut others = topics.iter().filter(|known| known.name != topic && has_letters(&known.name));
+        if let Some(other) = others.next().filter(|_| topic == DEFAULT_TOPIC && !self.json) {
             let hint = format!("there is another dead-letter topic. List it with --topic {}", escaped(&other.name));
             let _ = writeln!(std::io::stderr(), "note: {hint}");
         }
@@ -150,21 +150,34 @@ impl List {
         self.print(page)
     }
 
+    /// Adds each row's state, and applies `--state`.
+    async fn with_states(&self, mut page: Vec<Row>, reader: &mut StateReader<'_>) -> Result<Vec<Row>> {
+        let ids = page.iter().map(|(_, id, _)| *id).collect();
+        let states = match self.state {
+            Some(_) => Some(States::read(reader.client, reader.topic, ids).await?),
+            None => reader.read(ids).await?,
+        };
+        page.retain_mut(|(_, id, row)| {
+            row["state"] = json!(states.as_ref().map(|states| states.get(*id)));
+            self.state.as_ref().is_none_or(|state| row["state"] == *state)
+        });
+        Ok(page)
+    }
+
     fn is_wanted(&self, row: &Value) -> bool {
         self.table.as_ref().is_none_or(|table| row["table"] == *table)
-            && self.state.as_ref().is_none_or(|state| row["state"] == *state)
             && self.reason.as_ref().is_none_or(|part| row["reason"].as_str().is_some_and(|text| text.contains(part)))
     }
 
-    fn print(&self, mut page: Vec<((i64, Place), Value)>) -> Result<()> {
-        page.sort_unstable_by_key(|(order, _)| *order);
+    fn print(&self, mut page: Vec<Row>) -> Result<()> {
+        page.sort_unstable_by_key(|(order, ..)| *order);
         let mut stdout = BufWriter::new(std::io::stdout().lock());
-        let ([first, second, third], origin) = match page.iter().any(|(_, row)| row["group"].is_string()) {
+        let ([first, second, third], origin) = match page.iter().any(|(.., row)| row["group"].is_string()) {
             true => (["TOPIC", "GROUP", ">DELIVERIES"], ["topic", "group", "deliveries"]),
             false => (["TABLE", "LSN", ">ORDINAL"], ["table", "commitLsn", "ordinal"]),
         };
         let mut table = Table::new(["POSITION", "TIME", first, second, third, "ID", "STATE", "KEY", "REASON"]);
-        for ((timestamp_ms, place), row) in page {
+        for ((timestamp_ms, place), _, row) in page {
             if self.json {
                 write_json(&mut stdout, &row)?;
                 continue;
@@ -194,15 +207,30 @@ pub(super) async fn open_letters(config: &ConnectorConfig, health: &Health) -> O
     }
 }
 
-/// `None`, with a note, for a user who may read only the letters.
-async fn permitted_states(client: &Client, topic: &str) -> Result<Option<States>> {
-    match States::read(client, topic).await {
-        Err(LetterError::Forbidden(reason)) => Ok(writeln!(std::io::stderr(), "note: {reason}").map(|()| None)?),
-        read => Ok(Some(read?)),
+/// Reads states for a user who may not be allowed to.
+struct StateReader<'a> {
+    client: &'a Client,
+    topic: &'a str,
+    is_denied: bool,
+}
+
+impl StateReader<'_> {
+    /// `None`, with one note, for a user who may read only the letters.
+    async fn read(&mut self, ids: Vec<LetterId>) -> Result<Option<States>> {
+        if self.is_denied {
+            return Ok(None);
+        }
+        match States::read(self.client, self.topic, ids).await {
+            Err(LetterError::Forbidden(reason)) => {
+                self.is_denied = true;
+                Ok(writeln!(std::io::stderr(), "note: {reason}").map(|()| None)?)
+            }
+            read => Ok(Some(read?)),
+        }
     }
 }
 
-fn summary(one: &Found, letter: Option<&DeadLetter>, states: Option<&States>) -> Value {
+fn summary(one: &Found, letter: Option<&DeadLetter>) -> Value {
     let headers = Letter(&one.record);
     json!({
         "partition": one.record.partition,
@@ -214,7 +242,7 @@ fn summary(one: &Found, letter: Option<&DeadLetter>, states: Option<&States>) ->
         "ordinal": letter.map(|letter| letter.ordinal),
         "id": one.id(),
         "key": one.record.key.as_deref().map(String::from_utf8_lossy),
-        "state": states.map(|states| states.of(&one.record)),
+        "state": null,
         "group": headers.group(),
         "topic": headers.share("topic"),
         "deliveries": headers.share("delivery.count").and_then(|count| count.parse::<u32>().ok()),
@@ -225,11 +253,12 @@ fn summary(one: &Found, letter: Option<&DeadLetter>, states: Option<&States>) ->
 
 impl Show {
     async fn execute(self) -> Result<()> {
-        let client = self.cluster.connect().await?;
-        let groups = locate(&client, &self.topic, &self.places).await?;
-        let states = permitted_states(&client, &self.topic).await?;
+        let (client, topic) = self.location.connect().await?;
+        let groups = locate(&client, &topic, &self.places).await?;
+        let mut reader = StateReader { client: &client, topic: &topic, is_denied: false };
         for group in &groups {
-            let found = read(&client, &self.topic, group).await?;
+            let found = read(&client, &topic, group).await?;
+            let states = reader.read(found.iter().map(Found::letter_id).collect()).await?;
             let mut stdout = BufWriter::new(std::io::stdout().lock());
             for one in &found {
                 let state = states.as_ref().map(|states| states.of(&one.record).name());
@@ -256,10 +285,6 @@ impl Show {
             .filter(|place| !groups.iter().any(|group| group.contains(place)))
             .map(ToString::to_string)
             .collect();
-        if missing.is_empty() {
-            Ok(())
-        } else {
-            bail!("there is no record at {} of {}", missing.join(", "), self.topic)
-        }
+        if missing.is_empty() { Ok(()) } else { bail!("there is no record at {} of {topic}", missing.join(", ")) }
     }
 }

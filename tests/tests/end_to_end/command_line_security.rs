@@ -173,6 +173,7 @@ async fn quotas_are_set_listed_and_deleted() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connector_with_only_its_acls_publishes_exactly_once_across_a_kill() -> Result<()> {
+    const GRANT: &str = "--dead-letters outbox.dead-letter";
     let (secured, postgres) = tokio::try_join!(Secured::start(), Server::start())?;
     let (password, database) = (secured.create_user("outbox").await?, postgres.connect().await?);
     let system: i64 = database.query_one("SELECT system_identifier FROM pg_control_system()", &[]).await?.get(0);
@@ -197,20 +198,34 @@ async fn a_connector_with_only_its_acls_publishes_exactly_once_across_a_kill() -
     let records = secured.wait_for_records("outbox.event.order", 150, &second).await?;
     assert_eq!(records, (1..=150).map(|number| format!("{number}\n")).collect::<String>());
     assert_eq!(secured.wait_for_records("outbox.dead-letter", 1, &second).await?.lines().count(), 1);
-    let denials = secured.broker.log().to_lowercase();
-    // Counting the open dead letters is optional, and has its own grant.
-    assert!(denials.lines().all(|line| !line.contains("denied") || line.contains("__pillion-states-")), "{denials}");
+    second.log_with("the open dead letters are not counted").await?;
+
+    // Reading the letters is enough for a replay, which is then not recorded.
+    let operator = secured.create_user("operator").await?;
+    secured.admin("acl grant operator --operation read --topic outbox.dead-letter").await?;
+    let tool = |user: (&str, &str), line: &str| {
+        let variables = [("PILLION_SSL_CA_LOCATION", ca.as_os_str()), ("PILLION_SASL_PASSWORD", user.1.as_ref())];
+        let command = command(&secured.home, line).envs(variables).set(settings.split(' '));
+        let command = command.args(["--postgres", &postgres.url(), "-b", &secured.port.address().to_string()]);
+        command.set([format!("sasl.username={}", user.0)])
+    };
+    let as_operator = |line| secured.as_user(("operator", &operator), line);
+    let (code, listed, note) = as_operator("dead-letter list").output().await?;
+    assert!(code == 0 && listed.contains("not a topic") && note.contains(GRANT), "{note}");
+    let replay = tool(("operator", &operator), "dead-letter replay --all -c aggregatetype=order");
+    let (code, replayed, warning) = replay.output().await?;
+    assert!(code == 0 && replayed.starts_with("replaced") && warning.contains(GRANT), "{warning}");
+    secured.wait_for_records("outbox.event.order", 151, &second).await?;
+    fails_with(as_operator("dead-letter dismiss --all"), GRANT).await?;
+    let (code, _, note) = tool(("outbox", &password), "outbox prune --older-than 1d").output().await?;
+    assert!(code == 0 && note.contains(GRANT), "{note}");
+
+    secured.admin(&format!("acl grant operator {GRANT}")).await?;
+    assert!(as_operator("dead-letter dismiss --all").succeed().await?.starts_with("dismissed"));
+    let denials = secured.broker.log();
+    assert!(!denials.to_lowercase().contains("denied"), "{denials}");
 
     let outbox = |line| secured.as_user(("outbox", &password), line);
-    secured.admin("acl grant outbox --operation read --topic outbox.dead-letter").await?;
-    let (code, listed, note) = outbox("dead-letter list").output().await?;
-    assert!(
-        code == 0 && listed.contains("not a topic") && note.contains("--dead-letters outbox.dead-letter"),
-        "{note}"
-    );
-    fails_with(outbox("dead-letter dismiss --all"), "--dead-letters outbox.dead-letter").await?;
-    secured.admin("acl grant outbox --dead-letters outbox.dead-letter").await?;
-    assert!(outbox("dead-letter dismiss --all").succeed().await?.starts_with("dismissed"));
     fails_with(outbox("consume outbox.event.order --from start -n 1"), "TOPIC_AUTHORIZATION_FAILED").await?;
     fails_with(outbox("topic create other"), "TOPIC_AUTHORIZATION_FAILED").await
 }

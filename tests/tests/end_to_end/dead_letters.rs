@@ -1,12 +1,14 @@
 //! Dead letters have a durable state, and a replay takes effect once.
 
 use anyhow::{Context, Result};
+use pillion_test_kit::postgres::Rows;
 use pillion_test_kit::{Pillion, Program, wait_for};
 use pillion_test_postgres::Server;
 use pillion_tests::cluster::{Cluster, Kind};
 use serde_json::{Value, json};
 
 const LETTERS: &str = "outbox.dead-letter";
+const STATES: &str = "__pillion-states-outbox.dead-letter";
 
 /// A connector that writes dead letters, to pillion or with `ONLY=kafka` to Kafka.
 struct Outbox {
@@ -116,6 +118,70 @@ async fn a_replay_that_is_killed_during_its_commit_is_completed_by_the_next() ->
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_lost_replay_whose_transaction_id_was_reused_does_not_count_as_done() -> Result<()> {
+    let outbox = Outbox::start().await?;
+    for (key, is_pruned) in [(1, false), (2, true)] {
+        let place = outbox.fail(key, "bad name", "'1'").await?;
+        outbox.cli("dead-letter dismiss").arg(&place).succeed().await?;
+        let keys = outbox.cli("consume --read-committed -e -f %k\\n").arg(STATES).succeed().await?;
+        // The state that a replay stores before its commit, with the id of a transaction that did something else.
+        let other: i64 = outbox.sql.query_one("SELECT txid_current()", &[]).await?.get(0);
+        let state = json!({ "version": 1, "state": "open", "attempt": { "transaction": other, "row": id(key) } });
+        let produce = outbox.cli("produce").args([STATES, "--key", keys.lines().last().context("no state")?]);
+        produce.input(format!("{state}\n")).succeed().await?;
+        let mut replay = outbox.tool("dead-letter replay -J -c aggregatetype=t").arg(&place);
+        if is_pruned {
+            outbox.sql.batch_execute("DELETE FROM outbox WHERE aggregateid = '2'").await?;
+            assert!(replay.fail().await?.contains("--force"));
+            assert_eq!(outbox.cli("dead-letter list --state open -J").json().await?["key"], "2");
+            replay = replay.arg("--force");
+        }
+        assert_eq!(replay.json().await?[0]["done"], if is_pruned { "wrote" } else { "replaced" });
+        assert_eq!(outbox.audit().await?, json!([key, 0, 0]));
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn any_number_of_letters_and_states_can_be_read() -> Result<()> {
+    let broker = Pillion::server("broker").start().await?;
+    broker.cli("topic create --partitions 2").arg(LETTERS).succeed().await?;
+    broker.cli("topic create --config cleanup.policy=compact").arg(STATES).succeed().await?;
+    let state = |number| format!("{number:032x}:{{\"version\":1,\"state\":\"dismissed\"}}\n");
+    broker.cli("produce -K :").arg(STATES).input(String::from_iter((0..200_001).map(state))).succeed().await?;
+    for partition in ["0", "1"] {
+        broker.cli("produce").args([LETTERS, "-p", partition]).input("x\n".repeat(35_000)).succeed().await?;
+    }
+    broker.cli("dead-letter dismiss 0:0 1:34999").succeed().await?;
+    assert_eq!(broker.cli("dead-letter show 1:34999 -J").json().await?["state"], "dismissed");
+    let listed = broker.get(&format!("/api/dead-letters?topic={LETTERS}")).await?;
+    assert_eq!([&listed.body["total"], &listed.body["open"]], [70_000, 69_998], "{}", listed.text);
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn every_command_finds_the_broker_and_the_topic_in_the_configuration() -> Result<()> {
+    let (postgres, directory) = (Server::start().await?, tempfile::tempdir()?);
+    let settings = ["on.error=dead-letter", "dead.letter.topic=failed"];
+    let run = Pillion::server("run --auto-init --postgres").arg(postgres.url()).set(settings).start().await?;
+    run.until_ready().await?;
+    Rows::of("bad name").numbered(1..=2).insert(&postgres.connect().await?).await?;
+    let broker = format!("listeners = '{}'\n", run.address());
+    let connector = format!("{broker}postgres.url = '{}'\ndead.letter.topic = 'failed'", postgres.url());
+    std::fs::write(directory.path().join("broker.toml"), broker)?;
+    std::fs::write(directory.path().join("pillion.toml"), connector)?;
+    let command = |line: &str| Pillion::new(&format!("dead-letter {line}")).current_dir(&directory);
+    let list = command("list --config pillion.toml --state open -J");
+    wait_for("two letters", || async { Ok((list.succeed().await?.lines().count() == 2).then_some(())) }).await?;
+    command("dismiss 0:0 --config pillion.toml").succeed().await?;
+    assert_eq!(command("show 0:0 --config pillion.toml -J").json().await?["state"], "dismissed");
+    // A share group's letters need no connector.
+    command("dismiss --all --topic failed --config broker.toml").succeed().await?;
+    assert_eq!(command("list --topic failed --config broker.toml --state open -J").succeed().await?, "");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_large_row_is_replayed_and_published_again_from_the_table() -> Result<()> {
     let outbox = Outbox::start().await?;
     let large = "to_jsonb(repeat('x', 1500000))";
@@ -140,16 +206,18 @@ async fn a_large_row_is_replayed_and_published_again_from_the_table() -> Result<
 async fn open_letters_are_counted_after_a_restart() -> Result<()> {
     let postgres = Server::start().await?;
     Pillion::new("outbox init --apply --postgres").arg(postgres.url()).succeed().await?;
-    let mut run = Pillion::server("run --postgres").arg(postgres.url()).set(["on.error=dead-letter"]).start().await?;
-    run.until_ready().await?;
-    pillion_test_kit::postgres::Rows::of("bad name").numbered(1..=3).insert(&postgres.connect().await?).await?;
-    for open in [3, 2] {
+    let data = tempfile::tempdir()?;
+    Rows::of("bad name").numbered(1..=3).insert(&postgres.connect().await?).await?;
+    for (on_error, open) in [("dead-letter", 3), ("dead-letter", 2), ("stop", 2)] {
+        let command = Pillion::server("run --postgres").arg(postgres.url()).data(&data);
+        let mut run = command.set([format!("on.error={on_error}")]).start().await?;
         let series = "pillion_connector_open_dead_letters{connector=\"default\"}";
         wait_for("the count", || async { Ok(run.metric(series).await.ok().filter(|n| *n == f64::from(open))) }).await?;
-        assert_eq!(run.get("/api/connectors").await?.body["connectors"][0]["openDeadLetters"], open);
+        for page in ["/api/overview", "/api/connectors"] {
+            assert_eq!(run.get(page).await?.body["connectors"][0]["openDeadLetters"], open, "{page}");
+        }
         run.cli("dead-letter dismiss 0:0").succeed().await?;
         run.kill().await?;
-        run.restart().await?;
     }
     Ok(())
 }
@@ -174,6 +242,11 @@ async fn a_share_groups_letter_is_redelivered_once_and_not_to_other_groups() -> 
     run("group config workers --set share.isolation.level=read_committed --set errors.deadletterqueue.copy.record.enable=true").await?;
     let outputs = tokio::try_join!(replay.output(), replay.output(), replay.output())?;
     assert!(replay.succeed().await?.starts_with("already replayed"), "{outputs:?}");
+    // A crash of the broker can write a letter again.
+    let mut copy = broker.cli("consume dlq.jobs -n 1 -J").json().await?;
+    copy["timestamp"] = json!(copy["timestamp"].as_i64().context("no timestamp")? + 1);
+    broker.cli("produce dlq.jobs -J").input(format!("{copy}\n")).succeed().await?;
+    assert!(run("dead-letter replay 0:1 --topic dlq.jobs").await?.starts_with("already replayed"));
     assert_eq!(reject().await?["key"], "42");
 
     run("group reset-offsets billing --topic jobs --to end --execute").await?;

@@ -8,7 +8,7 @@ use super::entries::{DEAD_LETTERS, Id, Key, Record, TopicNames};
 use super::evidence::TopicLog;
 use super::report::Unverifiable;
 use super::{AuditError, AuditStage, Context};
-use crate::admin::letters::{Letter, LetterError, LetterState, States};
+use crate::admin::letters::{Letter, LetterError, LetterId, LetterState, States};
 use crate::config::OnError;
 use crate::progress::SourceName;
 use crate::readback::{self, ReadError, Sorter, TopicReader, is_unknown};
@@ -40,15 +40,8 @@ pub(super) async fn read(
         }
     }
     let total = extents.iter().map(|extent| extent.partitions.offsets()).sum();
-    let mut states = States::default();
-    if extents.iter().any(|extent| extent.number == DEAD_LETTERS) {
-        match States::read(context.client, &context.config.dead_letter_topic).await {
-            Err(LetterError::Forbidden(reason)) => tracing::warn!("all dead letters count as open: {reason}"),
-            read => states = read.map_err(AuditError::cluster)?,
-        }
-    }
-    let mut reader =
-        Reader { context, states, source: source.transactional_id(), records: Sorter::new(), done: 0, total };
+    let (source, records) = (source.transactional_id(), Sorter::new());
+    let mut reader = Reader { context, source, letters: Vec::new(), is_denied: false, records, done: 0, total };
     let mut logs = BTreeMap::new();
     for mut extent in extents {
         if !reader.read(&extent).await? {
@@ -56,6 +49,7 @@ pub(super) async fn read(
         }
         logs.insert(extent.number, extent.log);
     }
+    reader.add_letters().await?;
     Ok((reader.records, logs))
 }
 
@@ -96,7 +90,10 @@ struct Reader<'a> {
     context: Context<'a>,
     /// The connector's name in its dead letters. Connectors share that topic.
     source: String,
-    states: States,
+    /// Dead letters whose states are not read yet.
+    letters: Vec<(LetterId, Record)>,
+    /// Whether the ACLs have denied reading the states.
+    is_denied: bool,
     records: Sorter<Record>,
     done: u64,
     total: u64,
@@ -115,8 +112,27 @@ impl Reader<'_> {
                 Err(ReadError::OpenTransaction(_)) => is_complete = false,
                 Err(error) => return Err(AuditError::cluster(error)),
             }
+            if self.letters.len() >= States::BATCH {
+                self.add_letters().await?;
+            }
             (self.context.on_progress)(AuditStage::Topics, self.done - reader.offsets_left(), self.total);
         }
+    }
+
+    async fn add_letters(&mut self) -> Result<(), AuditError> {
+        let ids = self.letters.iter().map(|(id, _)| *id).filter(|_| !self.is_denied).collect();
+        let states = match States::read(self.context.client, &self.context.config.dead_letter_topic, ids).await {
+            Err(LetterError::Forbidden(reason)) => {
+                tracing::warn!("all dead letters count as open: {reason}");
+                self.is_denied = true;
+                States::default()
+            }
+            read => read.map_err(AuditError::cluster)?,
+        };
+        for (id, record) in self.letters.drain(..) {
+            self.records.push(Record { is_open: states.get(id) == LetterState::Open, ..record })?;
+        }
+        Ok(())
     }
 
     fn add(&mut self, extent: &Extent<'_>, record: &ConsumedRecord) -> std::io::Result<()> {
@@ -130,12 +146,17 @@ impl Reader<'_> {
         if !is_expected || header(Letter::REPLAY_HEADER).is_some() {
             return Ok(());
         }
-        self.records.push(Record {
+        let entry = Record {
             key: Key { id: Id::new(id), topic: extent.number },
             committed_by: end_of_millisecond(record.timestamp_ms).filter(|_| extent.has_commit_times),
             partition: record.partition,
-            is_open: extent.number == DEAD_LETTERS && self.states.of(record) == LetterState::Open,
-        })
+            is_open: false,
+        };
+        if extent.number != DEAD_LETTERS {
+            return self.records.push(entry);
+        }
+        self.letters.push((Letter(record).id(), entry));
+        Ok(())
     }
 }
 

@@ -11,7 +11,7 @@ const CONNECTOR_PREFIX: &str = "pillion.dead-letter.";
 pub struct Letter<'a>(pub &'a ConsumedRecord);
 
 /// The key of a letter's state. A position alone would not do, because a recreated topic reuses it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LetterId(pub(super) uuid::Uuid);
 
 impl<'a> Letter<'a> {
@@ -59,15 +59,18 @@ impl<'a> Letter<'a> {
 }
 
 impl LetterId {
-    /// A connector's letter is identified by its row's place in the WAL, so copies from at-least-once delivery share a
-    /// state. A share group can fail the same offset again after a reset, so each of its letters stands alone.
+    /// A letter is identified by its origin, so the copies from a crash or from at-least-once delivery share a state.
+    /// One whose headers do not identify that, such as a letter of Kafka's share groups, is identified by its position.
     pub fn new(headers: &[Header], partition: i32, offset: i64, timestamp_ms: i64) -> LetterId {
-        let row = ["source", "table", "lsn", "ordinal"].map(|name| header(headers, CONNECTOR_PREFIX, name));
+        let origin = match header(headers, SHARE_PREFIX, "group") {
+            Some(_) => ["group", "topic.id", "partition", "offset"].map(|name| header(headers, SHARE_PREFIX, name)),
+            None => ["source", "table", "lsn", "ordinal"].map(|name| header(headers, CONNECTOR_PREFIX, name)),
+        };
         let mut digest = Context::new(&SHA256);
-        if row.contains(&None) || header(headers, SHARE_PREFIX, "group").is_some() {
+        if origin.contains(&None) {
             digest.update(format!("{partition}:{offset}:{timestamp_ms}").as_bytes());
         } else {
-            for part in row.into_iter().chain([header(headers, "", "id")]).flatten() {
+            for part in origin.into_iter().chain([header(headers, "", "id")]).flatten() {
                 digest.update(part.as_bytes());
                 digest.update(&[0]);
             }

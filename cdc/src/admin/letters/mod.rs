@@ -3,6 +3,7 @@
 //! The states of a dead-letter topic are in a compacted topic of their own, so its consumers see only dead letters, and
 //! any Kafka cluster can store them. [`States`] reads that topic, and a [`Resolver`] writes it.
 
+pub(super) mod access;
 mod letter;
 mod redelivery;
 mod resolver;
@@ -10,7 +11,9 @@ mod states;
 
 use std::time::Duration;
 
-use pillion_client::{AdminError, Client, ClientError, ConsumedRecord, ErrorCode, ProduceError, TransactionError};
+use pillion_client::{
+    AclOperation, AdminError, Client, ClientError, ConsumedRecord, ErrorCode, ProduceError, TransactionError,
+};
 use pillion_trace_context::causes;
 use thiserror::Error;
 
@@ -18,7 +21,7 @@ pub use self::letter::{Letter, LetterId};
 pub use self::resolver::{Correction, Outcome, Resolver};
 pub use self::states::{LetterState, States, state_topic, transactional_id};
 use super::dead_letter::WriteBackError;
-use crate::config::ConnectorConfig;
+use crate::config::{ConnectorConfig, OnError};
 use crate::publish::KafkaCluster;
 use crate::readback::{Extent, ReadError, TopicReader, is_unknown};
 
@@ -60,11 +63,13 @@ impl LetterError {
 
     /// Adds the fix to a denial that concerns the states of `topic`.
     fn with_grant(self, topic: &str) -> LetterError {
-        let LetterError::Forbidden(_) = self else { return self };
+        if let LetterError::Forbidden(_) = self { LetterError::denied(topic) } else { self }
+    }
+
+    fn denied(topic: &str) -> LetterError {
         LetterError::Forbidden(format!(
-            "the ACLs deny access to the dead letters' states in {}. Allow it with `pillion acl grant USER \
-             --dead-letters {topic}`",
-            state_topic(topic)
+            "the ACLs do not allow access to the states of the letters in {topic}. Allow it with `pillion acl grant USER \
+             --dead-letters {topic}`"
         ))
     }
 }
@@ -90,21 +95,69 @@ impl From<ReadError> for LetterError {
 ///
 /// # Errors
 /// If the topic cannot be read, or `each` fails.
-pub async fn scan(
+async fn scan(
     client: &Client,
     topic: &str,
     memory_bytes: usize,
     mut each: impl FnMut(&ConsumedRecord) -> Result<(), LetterError>,
 ) -> Result<(), LetterError> {
-    let extent = match Extent::of(client, topic).await {
-        Err(error) if is_unknown(&error) => return Ok(()),
-        extent => extent?,
-    };
-    let mut reader = TopicReader::new(client, topic, &extent).within(memory_bytes);
+    let mut reader = TopicReader::new(client, topic, &extent_of(client, topic).await?).within(memory_bytes);
     while let Some(records) = reader.next().await? {
         records.iter().try_for_each(&mut each)?;
     }
     Ok(())
+}
+
+/// Passes each committed letter of a topic to `each`, with its state if `state_reader` may read that. A record may take
+/// `memory_bytes`. Returns the reason for which the states are missing, if they are.
+///
+/// # Errors
+/// If the topic cannot be read.
+pub async fn scan_with_states(
+    (client, state_reader): (&Client, &Client),
+    topic: &str,
+    memory_bytes: usize,
+    mut each: impl FnMut(&ConsumedRecord, Option<LetterState>),
+) -> Result<Option<String>, LetterError> {
+    let (extent, mut denial) = (extent_of(client, topic).await?, None);
+    let mut ahead = TopicReader::new(client, topic, &extent).within(memory_bytes);
+    loop {
+        // Each batch is read twice, so that only its ids are in memory while the states are read.
+        let (mut ids, mut batch) = (Vec::new(), Extent::default());
+        while ids.len() < States::BATCH
+            && let Some(records) = ahead.next().await?
+        {
+            for record in &records {
+                ids.push(Letter(record).id());
+                match batch.0.last_mut() {
+                    Some((partition, range)) if *partition == record.partition => range.end = record.offset + 1,
+                    _ => batch.0.push((record.partition, record.offset..record.offset + 1)),
+                }
+            }
+        }
+        if ids.is_empty() {
+            return Ok(denial);
+        }
+        let states = match States::read(state_reader, topic, ids).await {
+            Err(LetterError::Forbidden(reason)) => {
+                denial = Some(reason);
+                None
+            }
+            read => Some(read?),
+        };
+        let mut reader = TopicReader::new(client, topic, &batch).within(memory_bytes);
+        while let Some(records) = reader.next().await? {
+            records.iter().for_each(|record| each(record, states.as_ref().map(|states| states.of(record))));
+        }
+    }
+}
+
+/// A missing topic has no partitions.
+async fn extent_of(client: &Client, topic: &str) -> Result<Extent, LetterError> {
+    match Extent::of(client, topic).await {
+        Err(error) if is_unknown(&error) => Ok(Extent::default()),
+        extent => Ok(extent?),
+    }
 }
 
 /// The committed record at a partition and offset, if there is one. It may take `memory_bytes`.
@@ -117,10 +170,7 @@ pub async fn read_record(
     (partition, offset): (i32, i64),
     memory_bytes: usize,
 ) -> Result<Option<ConsumedRecord>, LetterError> {
-    let mut extent = match Extent::of(client, topic).await {
-        Err(error) if is_unknown(&error) => return Ok(None),
-        extent => extent?,
-    };
+    let mut extent = extent_of(client, topic).await?;
     extent.0.retain(|(index, range)| *index == partition && range.contains(&offset));
     extent.0.iter_mut().for_each(|(_, range)| *range = offset..offset + 1);
     let records = TopicReader::new(client, topic, &extent).within(memory_bytes).next().await?;
@@ -142,28 +192,49 @@ pub async fn connect(config: &ConnectorConfig) -> Result<Client, LetterError> {
 pub async fn count_open(config: &ConnectorConfig) -> Result<u64, LetterError> {
     let counting = async {
         let mut open = 0;
-        each_open(config, |_| open += 1).await?;
-        Ok(open)
+        let client = connect(config).await?;
+        if !has_letters(&client, config).await? {
+            return Ok(0);
+        }
+        // Without the states, the letters would be read for nothing.
+        access::check_states(&client, &config.dead_letter_topic, &[AclOperation::Read]).await?;
+        let denial = each_open(&client, config, |_| open += 1).await?;
+        denial.map_or(Ok(open), |reason| Err(LetterError::Forbidden(reason)))
     };
     let counted = tokio::time::timeout(COUNT_TIMEOUT, counting).await;
     counted.unwrap_or_else(|_| Err(LetterError::Cluster("counting the dead letters timed out".into())))
 }
 
-/// Passes each open letter in a connector's dead-letter topic to `each`.
-pub(super) async fn each_open(config: &ConnectorConfig, mut each: impl FnMut(Letter<'_>)) -> Result<(), LetterError> {
-    let (client, topic) = (connect(config).await?, &config.dead_letter_topic);
-    // Without letters, no permission for their states is needed.
-    match Extent::of(&client, topic).await {
-        Ok(extent) if extent.offsets() > 0 => {}
-        Err(error) if !is_unknown(&error) => return Err(error.into()),
-        _ => return Ok(()),
+/// Passes each open letter in a connector's dead-letter topic to `each`. If the states may not be read, every letter
+/// counts as open, and the reason is returned.
+pub(super) async fn each_open(
+    client: &Client,
+    config: &ConnectorConfig,
+    mut each: impl FnMut(Letter<'_>),
+) -> Result<Option<String>, LetterError> {
+    let topic = &config.dead_letter_topic;
+    if !has_letters(client, config).await? {
+        return Ok(None);
     }
-    let states = States::read(&client, topic).await?;
-    scan(&client, topic, READ_BYTES, |record| {
-        if states.of(record) == LetterState::Open {
+    if access::permits(client, topic, &[AclOperation::Read]).await? == Some(false) {
+        return Err(LetterError::denied(topic));
+    }
+    let pass_open = |record: &ConsumedRecord, state: Option<LetterState>| {
+        if state.is_none_or(|state| state == LetterState::Open) {
             each(Letter(record));
         }
-        Ok(())
-    })
-    .await
+    };
+    scan_with_states((client, client), topic, READ_BYTES, pass_open).await
+}
+
+async fn has_letters(client: &Client, config: &ConnectorConfig) -> Result<bool, LetterError> {
+    Ok(has_topic(client, config).await? && extent_of(client, &config.dead_letter_topic).await?.offsets() > 0)
+}
+
+/// Whether a connector's dead-letter topic exists. One that writes no letters needs no permission for it.
+pub(super) async fn has_topic(client: &Client, config: &ConnectorConfig) -> Result<bool, LetterError> {
+    match config.on_error {
+        OnError::DeadLetter => Ok(access::permits(client, &config.dead_letter_topic, &[]).await?.is_some()),
+        _ => access::is_visible(client, &config.dead_letter_topic).await,
+    }
 }

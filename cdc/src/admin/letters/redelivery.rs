@@ -72,8 +72,12 @@ impl<'a> Redelivery<'a> {
             return Ok(Some(letter.clone()));
         }
         let record = read_record(self.client, source, position, self.memory_bytes).await?;
-        // A record that is newer than its letter belongs to a recreated topic.
-        Ok(record.filter(|record| record.timestamp_ms <= letter.timestamp_ms))
+        // A recreated topic has another record at the position. Without the topic's id, only its time shows that.
+        let Some(id) = Letter(letter).share("topic.id") else {
+            return Ok(record.filter(|record| record.timestamp_ms <= letter.timestamp_ms));
+        };
+        let current = self.client.admin().topic_ids(&[source.to_owned()]).await?.pop().flatten();
+        Ok(record.filter(|_| current.is_some_and(|current| current.simple().to_string() == id)))
     }
 
     async fn check_isolation(&self, group: &str) -> Result<(), LetterError> {

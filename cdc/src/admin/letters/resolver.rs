@@ -2,25 +2,31 @@
 //!
 //! Invariant: a letter is replayed at most once. A resolver fences all earlier ones before it reads the states, so it
 //! can commit only while its view of them is current. A share group's record is in the same Kafka transaction as its
-//! state. A row's PostgreSQL transaction commits only after its id is stored, so a later resolver can ask for its outcome.
+//! state. A row's PostgreSQL transaction commits only after its id is stored, so a later resolver can check its outcome.
+//!
+//! A user who may not write the states can still replay a row, which needs only the database. Its letter stays open.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use pillion_client::{
-    Client, ConsumedRecord, ErrorCode, NewTopic, Producer, ProducerConfig, ProducerRecord, TransactionalConfig,
-    TransactionalProducer,
+    AclOperation, Client, ConsumedRecord, ErrorCode, NewTopic, Producer, ProducerConfig, ProducerRecord,
+    TransactionalConfig, TransactionalProducer,
 };
 
 use super::redelivery::Redelivery;
-use super::states::{self, Entry, STATES_MAX};
-use super::{Letter, LetterError, LetterId, LetterState, States, scan, state_topic, transactional_id};
+use super::states::{self, Entry, read_entries};
+use super::{Letter, LetterError, LetterId, LetterState, States, access, scan, state_topic, transactional_id};
 use crate::admin::dead_letter::{DeadLetter, RowWriter};
 use crate::config::ConnectorConfig;
 use crate::readback::is_unknown;
 
 /// A crashed resolver delays readers of the states for about this long.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// The states of deleted letters are removed once a topic has this many states.
+const CLEANUP_STATES_MIN: usize = 10_000;
+/// The most states in one transaction.
+const TRANSACTION_STATES_MAX: usize = 1000;
 
 /// Changes to a letter before its replay.
 #[derive(Debug, Clone, Default, serde::Deserialize)]
@@ -51,59 +57,95 @@ pub enum Outcome {
 
 /// Changes the states of one dead-letter topic. After [`LetterError::Cluster`] or [`LetterError::Forbidden`], discard it.
 pub struct Resolver<'a> {
+    client: &'a Client,
     topic: &'a str,
-    states: States,
-    /// `None` in a dry run.
-    producers: Option<(TransactionalProducer, Producer)>,
+    /// Of the letters that were loaded last.
+    entries: HashMap<LetterId, Entry>,
+    mode: Mode,
     redelivery: Redelivery<'a>,
+}
+
+enum Mode {
+    DryRun,
+    Recording(Box<(TransactionalProducer, Producer)>),
+    /// The ACLs do not allow writing the states.
+    Unrecorded,
 }
 
 impl<'a> Resolver<'a> {
     /// Creates the state topic if it is missing, and fences other resolvers. A record may take `memory_bytes`.
     ///
     /// # Errors
-    /// If the states cannot be read or written.
+    /// If the cluster fails.
     pub async fn open(client: &'a Client, topic: &'a str, memory_bytes: usize) -> Result<Self, LetterError> {
-        let fencing = fence(client, topic).await.map_err(|error| error.with_grant(topic))?;
-        let mut resolver = Self::dry_run(client, topic, memory_bytes).await?;
-        resolver.producers = Some((fencing, client.producer(ProducerConfig::default())));
-        if resolver.states.ids().len() >= STATES_MAX / 20 {
-            let mut expired: HashSet<LetterId> = resolver.states.ids().collect();
-            scan(client, topic, memory_bytes, |record| {
-                expired.remove(&Letter(record).id());
-                Ok(())
-            })
-            .await?;
-            for ids in Vec::from_iter(expired).chunks(1000) {
-                resolver.commit(ids.iter().map(|id| (*id, None)).collect(), None).await?;
+        let mut resolver = Self::dry_run(client, topic, memory_bytes);
+        match fence(client, topic).await {
+            Err(LetterError::Forbidden(_)) => resolver.mode = Mode::Unrecorded,
+            fencing => {
+                resolver.mode = Mode::Recording(Box::new((fencing?, client.producer(ProducerConfig::default()))));
+                resolver.clean_up(memory_bytes).await?;
             }
         }
         Ok(resolver)
     }
 
     /// A resolver that writes nothing.
+    pub fn dry_run(client: &'a Client, topic: &'a str, memory_bytes: usize) -> Self {
+        let redelivery = Redelivery::new(client, memory_bytes);
+        Self { client, topic, entries: HashMap::new(), mode: Mode::DryRun, redelivery }
+    }
+
+    /// A warning for a user whose replays are not recorded.
+    pub fn warning(&self) -> Option<String> {
+        let warning = "a replayed letter stays open, and a second replay would publish it again, because";
+        matches!(self.mode, Mode::Unrecorded).then(|| format!("{warning} {}", LetterError::denied(self.topic)))
+    }
+
+    /// Reads the states of the letters that the next calls are about. Any other letter counts as open.
     ///
     /// # Errors
     /// If the states cannot be read.
-    pub async fn dry_run(client: &'a Client, topic: &'a str, memory_bytes: usize) -> Result<Self, LetterError> {
-        let states = States::read(client, topic).await?;
-        Ok(Self { topic, states, producers: None, redelivery: Redelivery::new(client, memory_bytes) })
+    pub async fn load(&mut self, ids: HashSet<LetterId>) -> Result<(), LetterError> {
+        let entries = &mut self.entries;
+        entries.clear();
+        let set = |id, entry| match entry {
+            Some(entry) => drop(entries.insert(id, entry)),
+            None => drop(entries.remove(&id)),
+        };
+        match read_entries(self.client, self.topic, |id| ids.contains(&id), set).await {
+            Err(LetterError::Forbidden(_)) if !matches!(self.mode, Mode::Recording(_)) => Ok(()),
+            read => read,
+        }
+    }
+
+    /// Lets the next replay of a letter proceed, whatever earlier ones did.
+    pub fn ignore_replays(&mut self, record: &ConsumedRecord) {
+        self.entries.remove(&Letter(record).id());
     }
 
     /// A letter's current state.
     pub fn state(&self, record: &ConsumedRecord) -> LetterState {
-        self.states.of(record)
+        self.entries.get(&Letter(record).id()).map_or(LetterState::Open, |entry| entry.state)
     }
 
-    /// Dismisses those of the letters that are open, in one transaction.
+    /// Dismisses those of the letters that are open.
     ///
     /// # Errors
     /// If the states cannot be written.
     pub async fn dismiss(&mut self, ids: &[LetterId]) -> Result<(), LetterError> {
-        let open = ids.iter().copied().filter(|id| self.states.get(*id) == LetterState::Open);
-        let entry = |id| (id, Some(Entry::new(LetterState::Dismissed, self.states.attempt(id).cloned())));
-        let entries = open.map(entry).collect();
-        self.commit(entries, None).await
+        self.check_recording()?;
+        for ids in ids.chunks(TRANSACTION_STATES_MAX) {
+            let dismissal = |id: &LetterId| {
+                let attempt = match self.entries.get(id) {
+                    Some(entry) if entry.state != LetterState::Open => return None,
+                    entry => entry.and_then(|entry| entry.attempt.clone()),
+                };
+                Some((*id, Some(Entry::new(LetterState::Dismissed, attempt))))
+            };
+            let entries = ids.iter().filter_map(dismissal).collect();
+            self.commit(entries, None).await?;
+        }
+        Ok(())
     }
 
     /// Produces the record of a share group's letter again.
@@ -114,9 +156,10 @@ impl<'a> Resolver<'a> {
         if self.state(record) == LetterState::Replayed {
             return Ok(Outcome::AlreadyReplayed);
         }
+        self.check_recording()?;
         let copy = self.redelivery.record(Letter(record), fix).await?;
         self.commit(vec![(Letter(record).id(), Some(Entry::new(LetterState::Replayed, None)))], Some(copy)).await?;
-        Ok(if self.producers.is_some() { Outcome::Wrote } else { Outcome::WouldWrite })
+        Ok(if let Mode::DryRun = self.mode { Outcome::WouldWrite } else { Outcome::Wrote })
     }
 
     /// Writes the row of a connector's letter to its outbox again.
@@ -134,13 +177,13 @@ impl<'a> Resolver<'a> {
             return Ok(Outcome::AlreadyReplayed);
         }
         let letter = corrected(config, record, fix)?;
-        if self.producers.is_none() {
+        if let Mode::DryRun = self.mode {
             return Ok(Outcome::WouldWrite);
         }
         let writer = RowWriter::connect(config, &letter).await?;
-        if let Some(attempt) = self.states.attempt(id) {
-            let unknown = "an earlier replay is still running, or is too old for PostgreSQL to know its outcome. Try \
-                again, or check the event with `pillion outbox audit` and dismiss the letter";
+        if let Some(attempt) = self.entries.get(&id).and_then(|entry| entry.attempt.as_ref()) {
+            let unknown = "an earlier replay did not finish, and the outbox does not show whether it took effect. If \
+                `pillion timeline` finds the event, dismiss the letter; otherwise run `pillion dead-letter replay --force`";
             if writer.has_committed(attempt).await?.ok_or_else(|| LetterError::Refused(unknown.into()))? {
                 return self.mark_replayed(id).await.map(|()| Outcome::AlreadyReplayed);
             }
@@ -152,13 +195,41 @@ impl<'a> Resolver<'a> {
         Ok(if is_replaced { Outcome::Replaced } else { Outcome::Wrote })
     }
 
+    fn check_recording(&self) -> Result<(), LetterError> {
+        if let Mode::Unrecorded = self.mode { Err(LetterError::denied(self.topic)) } else { Ok(()) }
+    }
+
+    /// Removes the states of letters that are no longer in their topic. It checks the oldest states, a batch at a time.
+    async fn clean_up(&mut self, memory_bytes: usize) -> Result<(), LetterError> {
+        let mut expired = HashSet::new();
+        let note = |id, entry: Option<Entry>| match entry {
+            Some(_) if expired.len() < States::BATCH => drop(expired.insert(id)),
+            Some(_) => {}
+            None => drop(expired.remove(&id)),
+        };
+        read_entries(self.client, self.topic, |_| true, note).await?;
+        if expired.len() < CLEANUP_STATES_MIN {
+            return Ok(());
+        }
+        scan(self.client, self.topic, memory_bytes, |record| {
+            expired.remove(&Letter(record).id());
+            Ok(())
+        })
+        .await?;
+        for ids in Vec::from_iter(expired).chunks(TRANSACTION_STATES_MAX) {
+            self.commit(ids.iter().map(|id| (*id, None)).collect(), None).await?;
+        }
+        Ok(())
+    }
+
     /// Uses no transaction, because the row is committed even if this resolver has been fenced since.
     async fn mark_replayed(&mut self, id: LetterId) -> Result<(), LetterError> {
         let entry = Entry::new(LetterState::Replayed, None);
-        if let Some((_, producer)) = &self.producers {
-            producer.send(states::record(self.topic, id, Some(&entry))).await?.await?;
+        if let Mode::Recording(producers) = &self.mode {
+            producers.1.send(states::record(self.topic, id, Some(&entry))).await?.await?;
         }
-        self.states.set(id, Some(entry))
+        self.entries.insert(id, entry);
+        Ok(())
     }
 
     async fn commit(
@@ -166,23 +237,22 @@ impl<'a> Resolver<'a> {
         entries: Vec<(LetterId, Option<Entry>)>,
         copy: Option<ProducerRecord>,
     ) -> Result<(), LetterError> {
-        let Some((producer, _)) = self.producers.as_ref().filter(|_| !entries.is_empty()) else { return Ok(()) };
-        let mut records = Vec::from_iter(copy.map(|copy| (copy, None)));
-        for (id, entry) in entries {
-            records.push((states::record(self.topic, id, entry.as_ref()), None));
-            self.states.set(id, entry)?;
-        }
-        let transaction = producer.begin().await?;
+        let (Mode::Recording(producers), false) = (&self.mode, entries.is_empty()) else { return Ok(()) };
+        let states = entries.iter().map(|(id, entry)| states::record(self.topic, *id, entry.as_ref()));
+        let records = Vec::from_iter(copy.into_iter().chain(states).map(|record| (record, None)));
+        let transaction = producers.0.begin().await?;
         if let Err(error) = transaction.send_all(records).await {
             transaction.abort().await?;
             return Err(error.into());
         }
         transaction.commit().await?;
+        self.entries.extend(entries.into_iter().filter_map(|(id, entry)| Some((id, entry?))));
         Ok(())
     }
 }
 
 async fn fence(client: &Client, topic: &str) -> Result<TransactionalProducer, LetterError> {
+    access::check_states(client, topic, &[AclOperation::Read, AclOperation::Write]).await?;
     let (admin, names) = (client.admin(), [state_topic(topic)]);
     let mut config = TransactionalConfig::new(transactional_id(topic));
     config.transaction_timeout = TIMEOUT;
@@ -198,8 +268,12 @@ async fn fence(client: &Client, topic: &str) -> Result<TransactionalProducer, Le
         if let Some(Err(error)) = admin.create_topics(vec![new], TIMEOUT).await?.pop().map(|outcome| outcome.result)
             && error.error_code() != Some(ErrorCode::TopicAlreadyExists)
         {
-            let [name] = names;
-            return Err(LetterError::Cluster(format!("{error}. Create {name} with cleanup.policy=compact")));
+            return Err(match LetterError::from(error) {
+                LetterError::Cluster(cause) => {
+                    LetterError::Cluster(format!("{cause}. Create {} with cleanup.policy=compact", names[0]))
+                }
+                denial => denial,
+            });
         }
         tokio::time::sleep(TIMEOUT / 100).await;
     }

@@ -1,17 +1,12 @@
 //! The state topic. A record's key is a [`LetterId`], and its value an [`Entry`] as JSON. A letter without one is open.
 
-use std::collections::HashMap;
-
-use pillion_client::{Client, ConsumedRecord, ProducerRecord};
+use pillion_client::{AclOperation, Client, ConsumedRecord, ProducerRecord};
 use serde::{Deserialize, Serialize};
 
-use super::{Letter, LetterError, LetterId, READ_BYTES, scan};
+use super::{Letter, LetterError, LetterId, READ_BYTES, access, scan};
 use crate::admin::dead_letter::Attempt;
 
 const VERSION: u32 = 1;
-/// The most states of one topic. They take about 4 MiB.
-pub(super) const STATES_MAX: usize = 200_000;
-const ATTEMPTS_MAX: usize = 1000;
 
 /// The topic that holds the states of a dead-letter topic. A subscription to `dlq.*` or `outbox.*` does not match it.
 pub fn state_topic(topic: &str) -> String {
@@ -49,10 +44,10 @@ impl LetterState {
 #[derive(Serialize, Deserialize)]
 pub(super) struct Entry {
     version: u32,
-    state: LetterState,
+    pub(super) state: LetterState,
     /// A replay whose outcome only PostgreSQL knows.
     #[serde(skip_serializing_if = "Option::is_none")]
-    attempt: Option<Attempt>,
+    pub(super) attempt: Option<Attempt>,
 }
 
 impl Entry {
@@ -73,33 +68,61 @@ pub(super) fn record(topic: &str, id: LetterId, entry: Option<&Entry>) -> Produc
     }
 }
 
-/// The states of one dead-letter topic at one moment. By default, every letter is open.
+/// Passes the stored entries of the letters that are `wanted` to `each`, oldest first. `None` deletes an entry.
+pub(super) async fn read_entries(
+    client: &Client,
+    topic: &str,
+    wanted: impl Fn(LetterId) -> bool,
+    mut each: impl FnMut(LetterId, Option<Entry>),
+) -> Result<(), LetterError> {
+    access::check_states(client, topic, &[AclOperation::Read]).await?;
+    let name = state_topic(topic);
+    let read = scan(client, &name, READ_BYTES, |record| {
+        let id = record.key.as_deref().and_then(|key| uuid::Uuid::try_parse_ascii(key).ok());
+        let Some(id) = id.map(LetterId).filter(|id| wanted(*id)) else { return Ok(()) };
+        match record.value.as_deref().map(serde_json::from_slice::<Entry>).transpose() {
+            Ok(entry) if entry.as_ref().is_none_or(|entry| entry.version == VERSION) => {
+                each(id, entry);
+                Ok(())
+            }
+            _ => Err(LetterError::Cluster(format!(
+                "offset {} of {name} has an unknown format; use the release of pillion that wrote it",
+                record.offset
+            ))),
+        }
+    });
+    read.await.map_err(|error| error.with_grant(topic))
+}
+
+/// The states of chosen letters at one moment. Each takes 17 bytes, however many others the topic has.
 #[derive(Debug, Default)]
 pub struct States {
-    states: HashMap<LetterId, LetterState>,
-    attempts: HashMap<LetterId, Attempt>,
+    /// Sorted.
+    ids: Vec<LetterId>,
+    states: Vec<LetterState>,
 }
 
 impl States {
-    /// Reads the states of the letters in `topic`.
+    /// The number of letters whose states a reader of a whole topic asks for at once.
+    pub const BATCH: usize = 50_000;
+
+    /// Reads the states of these letters of `topic`.
     ///
     /// # Errors
     /// [`LetterError::Forbidden`] names the permission that is missing.
-    pub async fn read(client: &Client, topic: &str) -> Result<States, LetterError> {
-        let (mut states, name) = (States::default(), state_topic(topic));
-        let read = scan(client, &name, READ_BYTES, |record| {
-            let id = record.key.as_deref().and_then(|key| uuid::Uuid::try_parse_ascii(key).ok());
-            let Some(id) = id.map(LetterId) else { return Ok(()) };
-            match record.value.as_deref().map(serde_json::from_slice::<Entry>).transpose() {
-                Ok(entry) if entry.as_ref().is_none_or(|entry| entry.version == VERSION) => states.set(id, entry),
-                _ => Err(LetterError::Cluster(format!(
-                    "offset {} of {name} has an unknown format; use the release of pillion that wrote it",
-                    record.offset
-                ))),
+    pub async fn read(client: &Client, topic: &str, mut ids: Vec<LetterId>) -> Result<States, LetterError> {
+        ids.sort_unstable();
+        ids.dedup();
+        let mut states = vec![LetterState::Open; ids.len()];
+        let set = |id, entry: Option<Entry>| {
+            if let Ok(index) = ids.binary_search(&id) {
+                states[index] = entry.map_or(LetterState::Open, |entry| entry.state);
             }
-        });
-        read.await.map_err(|error| error.with_grant(topic))?;
-        Ok(states)
+        };
+        if !ids.is_empty() {
+            read_entries(client, topic, |id| ids.binary_search(&id).is_ok(), set).await?;
+        }
+        Ok(States { ids, states })
     }
 
     /// The state of a record of the dead-letter topic.
@@ -107,29 +130,8 @@ impl States {
         self.get(Letter(record).id())
     }
 
-    /// The state of a letter.
+    /// The state of a letter. One that was not asked for is open.
     pub fn get(&self, id: LetterId) -> LetterState {
-        self.states.get(&id).copied().unwrap_or(LetterState::Open)
-    }
-
-    pub(super) fn attempt(&self, id: LetterId) -> Option<&Attempt> {
-        self.attempts.get(&id)
-    }
-
-    pub(super) fn ids(&self) -> impl ExactSizeIterator<Item = LetterId> {
-        self.states.keys().copied()
-    }
-
-    pub(super) fn set(&mut self, id: LetterId, entry: Option<Entry>) -> Result<(), LetterError> {
-        self.states.remove(&id);
-        self.attempts.remove(&id);
-        let Some(Entry { state, attempt, .. }) = entry else { return Ok(()) };
-        if self.states.len() >= STATES_MAX || attempt.is_some() && self.attempts.len() >= ATTEMPTS_MAX {
-            let fix = "too many dead letters have a state; delete old letters with `pillion topic records delete`";
-            return Err(LetterError::Cluster(fix.into()));
-        }
-        self.states.insert(id, state);
-        self.attempts.extend(attempt.map(|attempt| (id, attempt)));
-        Ok(())
+        self.ids.binary_search(&id).map_or(LetterState::Open, |index| self.states[index])
     }
 }

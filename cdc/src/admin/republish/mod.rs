@@ -141,15 +141,17 @@ pub async fn republish_row(config: &ConnectorConfig, id: &str, is_dry_run: bool)
     let router = Router::new(config.router.clone())?.with_row_bytes_max(config.row_bytes_max);
     let system_id = identity::identify(&Control::connect(&config.postgres).await?).await?.system_id;
     let (own, mut open) = (letters_source(config).await?, None);
-    let searched = letters::each_open(config, |letter| {
+    let cluster = letters::connect(config).await.map_err(|error| failed(error.into()))?;
+    let searched = letters::each_open(&cluster, config, |letter| {
         if letter.event_id() == Some(id) && letter.source() == Some(&own) {
             open = Some(format!("{}:{}", letter.0.partition, letter.0.offset));
         }
     });
     match searched.await {
         Err(LetterError::Forbidden(_)) if config.on_error != OnError::DeadLetter => {}
-        searched => searched.map_err(|error| failed(error.into()))?,
+        searched => drop(searched.map_err(|error| failed(error.into()))?),
     }
+    cluster.shutdown().await;
     if let Some(place) = open {
         return Err(failed(format!("it has an open dead letter; run `pillion dead-letter replay {place}`").into()));
     }

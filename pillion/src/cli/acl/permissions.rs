@@ -47,7 +47,7 @@ pub(super) struct Permissions {
     /// Run a connector: its event topics, dead-letter topic, progress topic and transactional id
     #[arg(long, group = "action")]
     connector: bool,
-    /// List, replay and dismiss the dead letters in these topics: READ on them, and access to their states
+    /// List, replay and dismiss the dead letters in these topics: READ and ALTER on them, and access to their states
     #[arg(long, value_name = "TOPIC", group = "action", value_delimiter = ',', value_parser = topic)]
     dead_letters: Vec<AclResource>,
     /// Perform this operation, such as read, alter-configs or all, on each --topic, --group, --transactional-id and
@@ -156,7 +156,8 @@ impl Permissions {
             entries.extend(resources.iter().map(|resource| (resource.clone(), operations)));
         }
         for topic in &self.dead_letters {
-            entries.push((topic.clone(), &[Read]));
+            // Commands use the states only if Alter shows that they may, which keeps denials out of the log.
+            entries.push((topic.clone(), &[Read, Alter]));
             entries.push((named_after(topic, Topic, letters::state_topic), &[Read, Write, Create]));
             entries.push((named_after(topic, TransactionalId, letters::transactional_id), &[Write]));
         }

@@ -2,16 +2,13 @@
 
 use anyhow::Result;
 use clap::Args;
-use pillion_cdc::internal::letters::{Letter, LetterState, Resolver};
+use pillion_cdc::internal::letters::{LetterState, Resolver};
 use serde_json::json;
 
-use super::found::{held_bytes_max, read};
+use super::found::{Found, held_bytes_max, read};
 use super::selection::SelectionFlags;
 use crate::cli::process::{self, Kind};
 use crate::cli::report::Report;
-
-/// The letters of one transaction.
-const BATCH_LETTERS: usize = 1000;
 
 /// Mark dead letters as needing no replay
 #[derive(Debug, Args)]
@@ -37,12 +34,13 @@ impl Dismiss {
             let (client, topic) = (&selection.client, &selection.topic);
             let mut resolver = Resolver::open(client, topic, held_bytes_max()).await?;
             let mut report = Report::new(self.json);
-            for batch in selection.groups.iter().flat_map(|group| group.chunks(BATCH_LETTERS)) {
-                let mut found = read(client, topic, batch).await?;
+            for group in &selection.groups {
+                let mut found = read(client, topic, group).await?;
+                resolver.load(found.iter().map(Found::letter_id).collect()).await?;
                 if self.letters.all {
                     found.retain(|one| resolver.state(&one.record) == LetterState::Open && !selection.is_foreign(one));
                 }
-                resolver.dismiss(&Vec::from_iter(found.iter().map(|one| Letter(&one.record).id()))).await?;
+                resolver.dismiss(&Vec::from_iter(found.iter().map(Found::letter_id))).await?;
                 for one in found {
                     let is_replayed = resolver.state(&one.record) == LetterState::Replayed;
                     let done = if is_replayed { "already replayed" } else { "dismissed" };

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use bytes::Bytes;
+use pillion_cdc::internal::letters::{Letter, LetterError, LetterId, LetterState, States};
 use pillion_cdc::outbox::DeadLetter;
 use pillion_client::{Assignment, Client, ConsumedRecord, IsolationLevel, Offset};
 
@@ -47,6 +48,9 @@ impl fmt::Display for Place {
     }
 }
 
+/// A letter's order and its memory.
+type Located = ((i64, Place), usize);
+
 /// A record of the topic.
 pub(super) struct Found {
     pub(super) record: ConsumedRecord,
@@ -78,6 +82,10 @@ impl Found {
         self
     }
 
+    pub(super) fn letter_id(&self) -> LetterId {
+        Letter(&self.record).id()
+    }
+
     pub(super) fn place(&self) -> Place {
         Place { partition: self.record.partition, offset: self.record.offset }
     }
@@ -94,19 +102,30 @@ pub(super) fn held_bytes_max() -> usize {
     HELD_BYTES_MAX.min(budget_share(4))
 }
 
-/// The places that [`scan`] finds, in the order of their times, in groups that [`read`] can hold in memory.
+/// The letters at `places`, or the open ones if none is named: in the order of their times, in groups that [`read`] can
+/// hold in memory.
 pub(super) async fn locate(client: &Client, topic: &str, places: &[Place]) -> Result<Vec<Vec<Place>>> {
     // The result of each replay is kept for the report.
     let (count_max, bytes_max) = (LETTERS_MAX.min(budget_share(2048)), held_bytes_max());
-    let mut found = Vec::new();
-    scan(client, topic, places, |one| {
-        if found.len() >= count_max {
-            bail!("{topic} has more than {count_max} records; select some as PARTITION:OFFSET");
+    let (mut found, mut batch) = (Vec::new(), Vec::new());
+    let mut select = async |batch: Vec<(LetterId, Located)>| {
+        let ids = batch.iter().map(|(id, _)| *id).filter(|_| places.is_empty()).collect();
+        let states = match States::read(client, topic, ids).await {
+            Err(LetterError::Forbidden(_)) => States::default(),
+            read => read?,
+        };
+        found.extend(batch.into_iter().filter(|(id, _)| states.get(*id) == LetterState::Open).map(|(_, one)| one));
+        if found.len() > count_max {
+            bail!("{topic} has more than {count_max} open letters; select some as PARTITION:OFFSET");
         }
-        found.push((one.order(), one.bytes()));
         Ok(())
+    };
+    scan(client, topic, places, async |one| {
+        batch.push((one.letter_id(), (one.order(), one.bytes())));
+        if batch.len() < States::BATCH { Ok(()) } else { select(std::mem::take(&mut batch)).await }
     })
     .await?;
+    select(batch).await?;
     found.sort_unstable();
     let (mut groups, mut held): (Vec<Vec<Place>>, _) = (Vec::new(), 0);
     for ((_, place), bytes) in found {
@@ -125,7 +144,7 @@ pub(super) async fn locate(client: &Client, topic: &str, places: &[Place]) -> Re
 /// The records of one group of [`locate`], in the order of their times.
 pub(super) async fn read(client: &Client, topic: &str, group: &[Place]) -> Result<Vec<Found>> {
     let mut found = Vec::new();
-    scan(client, topic, group, |one| {
+    scan(client, topic, group, async |one| {
         found.push(one.detached());
         Ok(())
     })
@@ -139,7 +158,7 @@ pub(super) async fn scan(
     client: &Client,
     topic: &str,
     places: &[Place],
-    mut each: impl FnMut(Found) -> Result<()>,
+    mut each: impl AsyncFnMut(Found) -> Result<()>,
 ) -> Result<()> {
     let ends = client.admin().list_stable_offsets(topic).await?;
     let mut left: Vec<(i32, i64)> = Vec::new();
@@ -167,7 +186,7 @@ pub(super) async fn scan(
         for record in consumer.poll(POLL_WAIT).await.map_err(with_advice)? {
             let one = Found { record };
             if places.is_empty() || places.contains(&one.place()) {
-                each(one)?;
+                each(one).await?;
             }
         }
         // What was reached is not waited for again.

@@ -1,5 +1,7 @@
 //! `pillion dead-letter replay`: writes rows to their outbox again, and share groups' records to a topic.
 
+use std::io::Write;
+
 use anyhow::{Result, bail};
 use clap::Args;
 use pillion_cdc::ConnectorConfig;
@@ -44,6 +46,9 @@ pub(super) struct Replay {
     /// Set a column before the insert, or set it to null if = is omitted; can be repeated
     #[arg(short = 'c', long = "column", value_name = "COLUMN[=VALUE]")]
     columns: Vec<String>,
+    /// Replay a letter that was, or may have been, replayed before
+    #[arg(long, conflicts_with = "all")]
+    force: bool,
     /// Only report what would be written
     #[arg(long)]
     dry_run: bool,
@@ -70,12 +75,17 @@ impl Replay {
         let selection = self.letters.select(connector).await?;
         let (client, topic) = (&selection.client, &selection.topic);
         let mut resolver = match self.dry_run {
-            true => Resolver::dry_run(client, topic, held_bytes_max()).await?,
+            true => Resolver::dry_run(client, topic, held_bytes_max()),
             false => Resolver::open(client, topic, held_bytes_max()).await?,
         };
+        if let Some(warning) = resolver.warning().filter(|_| connector.is_some()) {
+            writeln!(std::io::stderr(), "warning: {warning}")?;
+        }
         let mut report = Report::new(self.json);
         for group in &selection.groups {
-            for one in read(client, topic, group).await? {
+            let found = read(client, topic, group).await?;
+            resolver.load(found.iter().map(Found::letter_id).collect()).await?;
+            for one in found {
                 if self.letters.all && (resolver.state(&one.record) != LetterState::Open || selection.is_foreign(&one))
                 {
                     continue;
@@ -112,6 +122,9 @@ impl Replay {
         };
         let columns = self.columns.iter().map(column).collect();
         let fix = Correction { topic: self.to.clone(), key: self.key.clone(), payload: self.payload.clone(), columns };
+        if self.force {
+            resolver.ignore_replays(&one.record);
+        }
         let outcome = match connector.filter(|_| Letter(&one.record).group().is_none()) {
             Some(_) if one.letter().is_some_and(|letter| letter.row.is_none() && letter.message.is_none()) => {
                 return Err(LetterError::Refused(TABLE_CHANGE.into()));

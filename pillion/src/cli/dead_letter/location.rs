@@ -1,0 +1,43 @@
+//! The cluster and the topic that `list` and `show` read.
+
+use anyhow::Result;
+use clap::Args;
+use pillion_client::Client;
+
+use super::DEFAULT_TOPIC;
+use crate::cli::cluster::{Cluster, ClusterFlags};
+use crate::cli::flags::{ConfigurationFlags, SourceFlags};
+use crate::cli::status::configured::Configured;
+
+#[derive(Debug, Args)]
+pub(super) struct LocationFlags {
+    /// Dead-letter topic [default: the connector's, or outbox.dead-letter]
+    #[arg(long, value_name = "TOPIC")]
+    topic: Option<String>,
+    /// Use this connector of the configuration [default: the first with an outbox]
+    #[arg(long, value_name = "NAME")]
+    connector: Option<String>,
+    #[command(flatten)]
+    configuration: ConfigurationFlags,
+    #[command(flatten)]
+    cluster: ClusterFlags,
+}
+
+impl LocationFlags {
+    /// Returns the client and the topic.
+    pub(super) async fn connect(&self) -> Result<(Client, String)> {
+        let source = SourceFlags { connector: self.connector.clone(), ..SourceFlags::default() };
+        let (configured, mut cluster) = Configured::read(&self.cluster, &source, &self.configuration)?;
+        let connectors = configured.connectors.iter().map(|(_, config)| config);
+        let writers = connectors.filter(|it| self.topic.as_ref().is_none_or(|topic| *topic == it.dead_letter_topic));
+        let connector = writers.min_by_key(|it| it.capture.is_enabled());
+        // A section may have a cluster of its own. An address on the command line takes precedence.
+        if let Some(config) = connector.filter(|it| it.bootstrap_servers != cluster.config.bootstrap_servers)
+            && self.cluster.resolve_at(config.bootstrap_servers.clone())?.is_some()
+        {
+            cluster = Cluster::of_connector(config);
+        }
+        let topic = self.topic.as_deref().or(connector.map(|it| &*it.dead_letter_topic)).unwrap_or(DEFAULT_TOPIC);
+        Ok((cluster.connect().await?, topic.to_owned()))
+    }
+}
