@@ -4,15 +4,16 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use pillion_cdc::State;
-use pillion_cdc::internal::{outbox_retention, prune_unneeded, set_prune_error};
+use pillion_cdc::internal::{outbox_retention, prune_expired, set_prune_error};
 use pillion_console::internal::{connectors, update_backups};
 use pillion_console::{Watched, WatchedConnector};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(3600);
 const RETRY_MAX: Duration = Duration::from_secs(300);
+const BACKUP_LOOKUP_MAX: Duration = Duration::from_secs(60);
 
 /// Prunes until the result is dropped.
 pub(crate) fn start(watched: &Watched, has_backups: bool) -> JoinSet<()> {
@@ -24,25 +25,41 @@ async fn run(retention: Duration, connector: WatchedConnector, watched: Watched,
     let WatchedConnector { name, status, config } = connector;
     let others: Vec<_> = connectors(&watched).into_iter().filter(|it| it.name != name).map(|it| it.config).collect();
     let interval = (retention / 10).clamp(INTERVAL_MIN, INTERVAL_MAX);
+    // A restore may need the rows since the newest backup.
+    let margin = || if has_backups { backup_age(&watched) } else { Some(Duration::ZERO) };
+    // After a start, the destination takes a moment to report its backups.
+    let lookup_end = Instant::now() + interval.min(BACKUP_LOOKUP_MAX);
     loop {
-        // A restore may need the rows since the newest backup.
-        let margin = if has_backups { backup_age(&watched) } else { Some(Duration::ZERO) };
-        let Some(margin) = margin.filter(|_| status.snapshot().state == State::Streaming) else {
+        if margin().is_none() && Instant::now() < lookup_end || status.snapshot().state != State::Streaming {
             set_prune_error(&status, None);
             sleep(INTERVAL_MIN).await;
             continue;
-        };
-        let pruned = timeout(INTERVAL_MAX, Box::pin(prune_unneeded(&config, &others, margin))).await;
-        let pruned = pruned.unwrap_or_else(|_| Err("it did not finish within an hour, and will continue".to_owned()));
-        for it in pruned.iter().flatten().filter(|it| it.rows > 0 || !it.partitions.is_empty()) {
-            tracing::info!(table = %it.table, rows = it.rows, partitions = it.partitions.len(), "pruned the outbox");
         }
-        if let Err(reason) = &pruned {
+        let backup_age = margin();
+        let outcome = timeout(INTERVAL_MAX, Box::pin(prune_expired(&config, &others, backup_age))).await;
+        let problem = match outcome {
+            Ok(Ok(report)) => {
+                for it in report.tables.iter().filter(|it| it.rows > 0 || !it.partitions.is_empty()) {
+                    let partitions = it.partitions.len();
+                    tracing::info!(table = %it.table, rows = it.rows, partitions, "pruned the outbox");
+                }
+                report.notes.into_iter().next()
+            }
+            Ok(Err(reason)) => Some(reason),
+            Err(_) => Some("it did not finish within an hour, and will continue".to_owned()),
+        };
+        if let Some(reason) = &problem {
             tracing::warn!(connector = name, reason, "the outbox cannot be pruned");
         }
-        let delay = if pruned.is_ok() { interval } else { interval.min(RETRY_MAX) };
-        set_prune_error(&status, pruned.err());
-        sleep(delay).await;
+        let next = Instant::now() + if problem.is_none() { interval } else { interval.min(RETRY_MAX) };
+        set_prune_error(&status, problem);
+        while backup_age.is_none() && margin().is_none() && Instant::now() < next {
+            sleep(INTERVAL_MIN).await;
+        }
+        // The first backup ends the wait.
+        if backup_age.is_some() {
+            sleep_until(next).await;
+        }
     }
 }
 

@@ -120,7 +120,8 @@ async fn pruning_every_second_goes_on_over_what_fails_until_it_is_told_to_stop()
     let relay = Pillion::connector(&postgres.url(), &broker.address()).arg("--auto-init").spawn()?;
 
     // The table and the slot may not be there yet: that is said, and tried again.
-    let mut prune = Pillion::new("outbox prune --older-than 1d --every 1s --postgres").arg(postgres.url()).spawn()?;
+    let prune = Pillion::new("outbox prune --older-than 1d --every 1s -b").arg(broker.address());
+    let mut prune = prune.args(["--postgres", &postgres.url()]).spawn()?;
     for _ in 0..2 {
         wait_for("the row to be removed", || async {
             let client = postgres.connect().await?;

@@ -35,6 +35,7 @@ mod migrations;
 mod minimal_saga;
 mod outbox_examples;
 mod paused;
+mod pruning;
 mod read_model;
 mod replica_faults;
 mod replica_set;

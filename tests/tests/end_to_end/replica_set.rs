@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use pillion_test_kit::postgres::Rows;
 use pillion_test_kit::{PATIENCE, Pillion, Program, Running, output, wait_for};
 use pillion_test_postgres::{HeldPort, Server};
 use pillion_tests::reader::Reader;
@@ -175,6 +176,33 @@ async fn fail_over(set: &mut Set) -> Result<()> {
 async fn the_outbox_is_published_exactly_once_through_a_killed_leader_and_a_rolling_restart() -> Result<()> {
     let mut set = Set::new().await?;
     let outcome = fail_over(&mut set).await;
+    set.finish(outcome).await
+}
+
+async fn prune(set: &mut Set) -> Result<()> {
+    for id in 0..3 {
+        set.start_member(id, &["--set=outbox.retention.ms=1000".into(), "--set=on.error=dead-letter".into()]).await?;
+    }
+    let sql = set.postgres.connect().await?;
+    for round in 1..=2_i64 {
+        let leader = set.leader().await?;
+        set.node(leader)?.until_ready().await?;
+        pillion_test_kit::postgres::until_streaming(&sql, 1).await?;
+        Rows::of("bad name").insert(&sql).await?;
+        Rows::of("order").insert(&sql).await?;
+        let is_pruned = format!("SELECT FROM outbox HAVING count(*) = {round} AND every(aggregatetype = 'bad name')");
+        wait_for("the pruning", || async { Ok(sql.query_opt(&is_pruned, &[]).await?) }).await?;
+        let events = set.node(leader)?.cli("consume outbox.event.order --read-committed -e").succeed().await?;
+        ensure!(events.lines().count() as i64 == round, "{events}");
+        set.end(leader, Program::kill).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_leader_prunes_the_outbox_and_keeps_the_rows_of_open_letters() -> Result<()> {
+    let mut set = Set::new().await?;
+    let outcome = prune(&mut set).await;
     set.finish(outcome).await
 }
 

@@ -10,6 +10,7 @@
 //! Each batch is a transaction of its own, and a partition that is dropped too: whatever ends the command, what is done
 //! is done, and running it again goes on.
 
+mod holds;
 pub(crate) mod retention;
 mod rows;
 mod whole_partitions;
@@ -96,14 +97,12 @@ async fn in_transaction<T, E: From<tokio_postgres::Error>>(
 /// # Errors
 /// [`PruneError`]; what was removed before stays removed.
 pub async fn prune(config: &ConnectorConfig, options: &PruneOptions) -> Result<Vec<Pruned>, PruneError> {
-    prune_where(config, options, "true".to_owned()).await
+    let (control, rule) = prepare(config, options).await?;
+    prune_tables(&control, config, &rule, options).await
 }
 
-async fn prune_where(
-    config: &ConnectorConfig,
-    options: &PruneOptions,
-    only: String,
-) -> Result<Vec<Pruned>, PruneError> {
+/// Finds the rows that are old, and that this connector has moved past.
+async fn prepare(config: &ConnectorConfig, options: &PruneOptions) -> Result<(Control, Rule), PruneError> {
     if config.capture.is_enabled() {
         return Err(PruneError::OtherHistory("that of a connector with capture=tables, which has no outbox"));
     }
@@ -119,11 +118,20 @@ async fn prune_where(
         (false, true) => Coverage::present(&control).await?,
         (false, false) => Coverage::caught_up(&control, &config.slot, options.wait).await?,
     };
+    Ok((control, Rule { cutoff, coverage, is_polled, only: "true".to_owned() }))
+}
+
+async fn prune_tables(
+    control: &Control,
+    config: &ConnectorConfig,
+    rule: &Rule,
+    options: &PruneOptions,
+) -> Result<Vec<Pruned>, PruneError> {
     // Checked again: the tables or the publication may have changed during the wait.
-    let (catalog, rule) = (checked_catalog(&control, config).await?, Rule { cutoff, coverage, is_polled, only });
+    let catalog = checked_catalog(control, config).await?;
     let mut pruned = Vec::with_capacity(catalog.tables.len());
     for table in &catalog.tables {
-        pruned.push(prune_table(client, table, config, &rule, options).await?);
+        pruned.push(prune_table(control.client(), table, config, rule, options).await?);
     }
     Ok(pruned)
 }

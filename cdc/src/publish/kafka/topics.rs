@@ -26,6 +26,8 @@ const LOOK_PAUSE: Duration = Duration::from_millis(10);
 pub(super) struct Topics {
     admin: Admin,
     creation: TopicCreation,
+    /// The dead-letter topic, if `outbox.retention.ms` relies on its letters not expiring.
+    permanent: Option<String>,
     rules: BTreeMap<Arc<str>, TopicRules>,
     partition_counts: Arc<Mutex<PartitionCounts>>,
     on_partitions_changed: OnPartitionsChanged,
@@ -41,6 +43,7 @@ impl Topics {
         Topics {
             admin,
             creation: config.topic_creation.clone(),
+            permanent: config.kafka.outbox_retention.map(|_| config.dead_letter_topic.clone()),
             rules: BTreeMap::new(),
             partition_counts,
             on_partitions_changed: config.on_partitions_changed,
@@ -93,7 +96,12 @@ impl Topics {
     }
 
     fn wanted(&self, topic: &str) -> NewTopic {
-        let TopicSettings { partitions, replication_factor, configs } = self.creation.of(topic);
+        let TopicSettings { partitions, replication_factor, mut configs } = self.creation.of(topic);
+        if self.permanent.as_deref() == Some(topic) {
+            let limits = ["retention.ms", "retention.bytes"];
+            configs.retain(|(name, _)| !limits.contains(&name.as_str()));
+            configs.extend(limits.map(|name| (name.to_owned(), "-1".to_owned())));
+        }
         NewTopic { partitions, replication_factor, configs, ..NewTopic::new(topic) }
     }
 

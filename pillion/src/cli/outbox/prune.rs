@@ -5,12 +5,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::Args;
+use pillion_cdc::internal::prune_on_request;
 use pillion_cdc::outbox::{self, PruneOptions, Pruned};
 use serde_json::{Value, json};
 
 use crate::cli::connectors::{Chosen, ConnectorsFlags};
 use crate::cli::duration;
 use crate::cli::process::{self, Kind};
+use crate::cli::text::escaped;
 use crate::signals;
 
 /// Delete old rows that have been published, or drop their partitions
@@ -22,8 +24,9 @@ Examples:
   pillion outbox prune --config pillion.toml --older-than 7d --every 1h
 
 A row is deleted only if its transaction committed before the slot's confirmed position. Nothing
-is deleted while the connector lags. A row's age comes from table.field.event.timestamp, the
-column created_at, or its commit time (track_commit_timestamp).
+is deleted while the connector lags. The rows of open dead letters are kept, and so are those that
+another slot or polling connector has not reached. A row's age comes from
+table.field.event.timestamp, the column created_at, or its commit time (track_commit_timestamp).
 
 If a table is partitioned by that column, old partitions are dropped and upcoming ones are
 created, which needs the table's owner. Otherwise SELECT and DELETE are enough.")]
@@ -90,12 +93,18 @@ async fn prune_all(chosen: &[Chosen], capturing: &[Chosen], options: &PruneOptio
                 );
             }
         }
-        let pruned = match outbox::prune(&one.config, options).await {
+        let database = one.config.postgres.to_string();
+        let others = chosen.iter().filter(|it| it.name != one.name && it.config.postgres.to_string() == database);
+        let others = Vec::from_iter(others.map(|it| &it.config));
+        let report = match prune_on_request(&one.config, &others, options).await.map_err(anyhow::Error::msg) {
             pruned if chosen.len() > 1 => pruned.with_context(|| format!("connector {}", one.name))?,
             pruned => pruned?,
         };
+        for note in &report.notes {
+            writeln!(std::io::stderr(), "note: {}", escaped(note))?;
+        }
         let mut stdout = std::io::stdout().lock();
-        for table in &pruned {
+        for table in &report.tables {
             match is_json {
                 true => writeln!(stdout, "{}", document(one, table, options.dry_run))?,
                 false => write_pruned(&mut stdout, table, options.dry_run)?,

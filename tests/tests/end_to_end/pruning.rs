@@ -1,0 +1,183 @@
+//! Pruning keeps every row that may be unpublished, and reports why.
+
+use anyhow::{Context, Result};
+use pillion_test_kit::postgres::Rows;
+use pillion_test_kit::{Pillion, Running, wait_for};
+use pillion_test_postgres::{HeldPort, Server};
+use tempfile::TempDir;
+use tokio_postgres::Client;
+
+const RETENTION: &str = "outbox.retention.ms=1000";
+
+struct Outbox {
+    sql: Client,
+    postgres: Server,
+    data: TempDir,
+}
+
+impl Outbox {
+    async fn new() -> Result<Outbox> {
+        let postgres = Server::start().await?;
+        Pillion::new("outbox init --apply --postgres").arg(postgres.url()).succeed().await?;
+        Ok(Outbox { sql: postgres.connect().await?, postgres, data: tempfile::tempdir()? })
+    }
+
+    fn server(&self, settings: &[&str]) -> Pillion {
+        Pillion::server("run --postgres").arg(self.postgres.url()).data(&self.data).set(settings)
+    }
+
+    /// Inserts a row that is older than any retention.
+    async fn insert_old(&self, route: &str, key: &str) -> Result<()> {
+        let columns = "outbox (id, aggregatetype, aggregateid, type, payload, created_at)";
+        let values = format!("(gen_random_uuid(), '{route}', '{key}', 'T', '1', '2000-01-01')");
+        Ok(self.sql.batch_execute(&format!("INSERT INTO {columns} VALUES {values}")).await?)
+    }
+
+    async fn keys(&self) -> Result<String> {
+        let query = "SELECT concat(string_agg(aggregateid, ' ' ORDER BY aggregateid)) FROM outbox";
+        Ok(self.sql.query_one(query, &[]).await?.get(0))
+    }
+
+    async fn until_keys(&self, run: &Running, keys: &str) -> Result<()> {
+        wait_for(keys, || async { Ok((self.keys().await? == keys).then_some(())) }).await.with_context(|| run.log())
+    }
+
+    /// Returns the notes of `outbox prune`.
+    async fn prune(&self, run: &Running) -> Result<String> {
+        let (code, _, notes) =
+            run.cli("outbox prune --older-than 1d --postgres").arg(self.postgres.url()).output().await?;
+        assert_eq!(code, 0, "{notes}");
+        Ok(notes)
+    }
+}
+
+async fn until_reported(run: &Running, text: &str) -> Result<()> {
+    let reported = || async {
+        let error = run.get("/api/connectors").await?.body["connectors"][0]["pruneError"].to_string();
+        Ok(error.contains(text).then_some(()))
+    };
+    wait_for(text, reported).await.with_context(|| run.log())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_deletes_nothing_while_a_failed_row_could_look_published() -> Result<()> {
+    let outbox = Outbox::new().await?;
+    let refusal = outbox.server(&[RETENTION, "on.error=skip"]).fail().await?;
+    assert!(refusal.contains("would delete the skipped rows"), "{refusal}");
+
+    outbox.insert_old("bad name", "bad").await?;
+    outbox.insert_old("order", "good").await?;
+    let mut run = outbox.server(&[RETENTION, "on.error=dead-letter"]).start().await?;
+    outbox.until_keys(&run, "bad").await?;
+    run.cli("topic alter outbox.dead-letter --set retention.ms=86400000").succeed().await?;
+    run.terminate().await?;
+
+    outbox.insert_old("order", "later").await?;
+    let run = outbox.server(&[RETENTION]).start().await?;
+    let fix = "topic alter outbox.dead-letter --set retention.ms=-1";
+    until_reported(&run, fix).await?;
+    assert_eq!(outbox.keys().await?, "bad later");
+    run.cli(fix).succeed().await?;
+    outbox.until_keys(&run, "bad").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_deletes_nothing_while_it_may_not_read_the_letters() -> Result<()> {
+    let outbox = Outbox::new().await?;
+    outbox.insert_old("bad name", "bad").await?;
+    let acls = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "ui.login=false"];
+    let open = [&acls[..], &["super.users=User:ANONYMOUS", "on.error=dead-letter"]].concat();
+    let mut run = outbox.server(&open).start().await?;
+    wait_for("the letter", || async { Ok(run.cli("dead-letter list -J").json().await.ok()) }).await?;
+    run.cli("topic alter outbox.dead-letter --set retention.ms=-1").succeed().await?;
+    run.cli("acl grant ANONYMOUS --connector").succeed().await?;
+    run.terminate().await?;
+
+    let broker = Pillion::server("broker").data(&outbox.data).set(acls).start().await?;
+    let connector = Pillion::connector(&outbox.postgres.url(), broker.address()).set([RETENTION]).spawn()?;
+    wait_for("the warning", || async {
+        let is_warning = |line: &str| line.contains("cannot be pruned") && line.contains("--dead-letters");
+        Ok(connector.log().lines().any(is_warning).then_some(()))
+    })
+    .await
+    .with_context(|| connector.log())?;
+    assert_eq!(outbox.keys().await?, "bad");
+    assert!(!broker.log().to_lowercase().contains("denied"), "{}", broker.log());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_command_keeps_the_rows_of_open_letters_and_other_slots() -> Result<()> {
+    let outbox = Outbox::new().await?;
+    let run = outbox.server(&["on.error=dead-letter"]).start().await?;
+    outbox.insert_old("bad name", "bad").await?;
+    outbox.insert_old("order", "good").await?;
+    outbox.sql.batch_execute("SELECT pg_create_logical_replication_slot('other', 'pgoutput')").await?;
+    outbox.insert_old("order", "later").await?;
+    assert!(outbox.prune(&run).await?.contains("slot other has not reached them"));
+    assert!(outbox.keys().await?.ends_with("later"));
+
+    outbox.sql.batch_execute("SELECT pg_drop_replication_slot('other')").await?;
+    outbox.prune(&run).await?;
+    assert_eq!(outbox.keys().await?, "bad");
+    run.cli("dead-letter dismiss --all").succeed().await?;
+    assert_eq!((outbox.prune(&run).await?, outbox.keys().await?), Default::default());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_waits_for_the_connectors_of_other_processes() -> Result<()> {
+    let outbox = Outbox::new().await?;
+    let run = outbox.server(&[RETENTION]).start().await?;
+    for (slot, mode) in [("streamer", "replication"), ("poller", "polling")] {
+        let settings =
+            [format!("slot.name={slot}"), format!("source.mode={mode}"), format!("route.topic.replacement={slot}")];
+        let other = Pillion::connector(&outbox.postgres.url(), run.address()).set(settings);
+        let mut first = other.clone().args(["--auto-init", "--adopt-slot"]).spawn()?;
+        let consume = run.cli("consume --read-committed -e -f %k").arg(slot);
+        wait_for("its first event", || async {
+            Rows::of("order").key("first").insert(&outbox.sql).await?;
+            Ok(consume.output().await?.1.contains("first").then_some(()))
+        })
+        .await
+        .with_context(|| first.log())?;
+        outbox.until_keys(&run, "").await?;
+        first.terminate().await?;
+
+        outbox.insert_old("order", "waiting").await?;
+        until_reported(&run, &format!("{slot} has not")).await?;
+        assert_eq!(outbox.keys().await?, "waiting");
+        let mut second = other.spawn()?;
+        outbox.until_keys(&run, "").await?;
+        assert!(consume.succeed().await?.contains("waiting"));
+        second.terminate().await?;
+        let drop = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots WHERE slot_name = 'streamer'";
+        wait_for("the slot's release", || async { Ok(outbox.sql.batch_execute(drop).await.ok()) }).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_keeps_the_rows_that_no_backup_has() -> Result<()> {
+    let (outbox, closed, backups) = (Outbox::new().await?, HeldPort::any()?, tempfile::tempdir()?);
+    outbox.insert_old("order", "old").await?;
+    let unreachable = format!("backup.url=s3://bucket/prefix?endpoint=http://{}&region=test", closed.address());
+    let keys = [("AWS_ACCESS_KEY_ID", "test"), ("AWS_SECRET_ACCESS_KEY", "test")];
+    let mut run = outbox.server(&[RETENTION, &unreachable]).envs(keys).start().await?;
+    until_reported(&run, "there is no backup yet").await?;
+    assert_eq!(outbox.keys().await?, "old");
+    run.kill().await?;
+
+    let run = outbox.server(&[RETENTION, &format!("backup.url={}", backups.path().display())]).start().await?;
+    run.until_ready().await?;
+    let backup = Pillion::new("backup now --data-dir").arg(outbox.data.path());
+    backup.succeed().await?;
+    outbox.until_keys(&run, "").await?;
+    Rows::of("order").key("new").insert(&outbox.sql).await?;
+    let expired = "SELECT FROM outbox WHERE created_at < now() - interval '2 s'";
+    wait_for("the retention", || async { Ok(outbox.sql.query_opt(expired, &[]).await?) }).await?;
+    outbox.insert_old("order", "old").await?;
+    outbox.until_keys(&run, "new").await?;
+    backup.succeed().await?;
+    outbox.until_keys(&run, "").await
+}
