@@ -61,12 +61,12 @@ pub use status::{
 #[doc(hidden)]
 pub mod internal {
     pub use crate::admin::audit::tables::{Keys, TableAudit, audit_tables, until_resynchronized};
-    pub use crate::admin::doctor::activity::{blocking_row, is_running};
-    pub use crate::admin::prune::retention::{outbox_retention, prune_unneeded};
+    pub use crate::admin::doctor::activity::{Activity, activity, blocking_row};
+    pub use crate::admin::prune::retention::{PruneReport, outbox_retention, prune_expired, prune_on_request};
     pub use crate::admin::republish::republish_row;
     pub use crate::admin::snapshot::request_resync;
     pub use crate::capture::{TransformOptions, capture_settings, check_transform, is_envelope_field, is_mask};
-    pub use crate::config::{DEFAULT_BOOTSTRAP, connector_settings};
+    pub use crate::config::{DEFAULT_BOOTSTRAP, connector_settings, tolerate_migrations};
     pub use crate::schedule::inspect_schedule;
     pub use crate::setup::scheduled::{ScheduleError, apply_schedule, schedule_statements};
     pub use crate::setup::split_at_slot;

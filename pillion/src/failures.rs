@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use pillion_cdc::PostgresUrl;
 use pillion_cdc::internal::subscription::SubscriptionState;
@@ -21,10 +22,12 @@ struct Stored {
     causes: BTreeMap<String, String>,
 }
 
-/// The recorded failure of the connector with this slot, or of the subscription with this table.
-pub(crate) fn cause(directory: &Path, database: &PostgresUrl, object: &str) -> Option<String> {
-    let mut stored: Stored = serde_json::from_str(&crate::config::read_text(&directory.join(FILE)).ok()?).ok()?;
-    stored.causes.remove(&key(database, object)).filter(|_| stored.version == VERSION)
+/// The recorded failure of the connector with this slot, or of the subscription with this table, and the record's age.
+pub(crate) fn cause(directory: &Path, database: &PostgresUrl, object: &str) -> Option<(String, Duration)> {
+    let path = directory.join(FILE);
+    let mut stored: Stored = serde_json::from_str(&crate::config::read_text(&path).ok()?).ok()?;
+    let cause = stored.causes.remove(&key(database, object)).filter(|_| stored.version == VERSION)?;
+    Some((cause, path.metadata().ok()?.modified().ok()?.elapsed().unwrap_or_default()))
 }
 
 /// Keeps the file current. Use it only while the broker holds the directory's lock.
@@ -43,7 +46,7 @@ impl Recorder {
         let mut causes = BTreeMap::new();
         let mut add = |key, pause: Option<String>| {
             let exit = exit.map(|error| format!("stopped, because its process exited with this error: {error:#}"));
-            let cause = exit.or(pause.map(|reason| format!("paused: {reason}")));
+            let cause = exit.or(pause.map(|reason| format!("failed: {reason}")));
             causes.extend(cause.map(|cause| (key, pillion_trace_context::redact::text(&cause))));
         };
         for it in connectors(watched) {
@@ -68,8 +71,11 @@ fn write(path: &Path, causes: BTreeMap<String, String>) -> std::io::Result<()> {
     if causes.is_empty() {
         return if path.exists() { std::fs::remove_file(path) } else { Ok(()) };
     }
-    let mut file = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(path)?;
-    file.write_all(&serde_json::to_vec(&Stored { version: VERSION, causes })?)
+    // A reader must not take a half-written file for the absence of failures.
+    let partial = path.with_extension("tmp");
+    let mut file = std::fs::File::options().write(true).create(true).truncate(true).mode(0o600).open(&partial)?;
+    file.write_all(&serde_json::to_vec(&Stored { version: VERSION, causes })?)?;
+    std::fs::rename(partial, path)
 }
 
 fn key(database: &PostgresUrl, object: &str) -> String {

@@ -32,6 +32,13 @@ pub struct KafkaOptions {
     pub(crate) leadership: Option<Leadership>,
     pub(crate) schedule: ScheduleOptions,
     pub(crate) outbox_retention: Option<Duration>,
+    /// Whether `on.error` applies to a row that lacks a column. In production a wrong setting must not divert every row.
+    pub(crate) tolerates_missing_columns: bool,
+}
+
+/// For `pillion dev`: `on.error` applies to a row that lacks a column, and `schedule.table` may be absent if it is optional.
+pub fn tolerate_migrations(config: &mut super::ConnectorConfig, is_schedule_optional: bool) {
+    (config.kafka.tolerates_missing_columns, config.kafka.schedule.is_optional) = (true, is_schedule_optional);
 }
 
 type Row = Setting<KafkaOptions, ConfigError>;
@@ -88,6 +95,7 @@ impl Default for KafkaOptions {
             connections_max_idle: None,
             leadership: None,
             outbox_retention: None,
+            tolerates_missing_columns: false,
             schedule: ScheduleOptions::default(),
         })
     }

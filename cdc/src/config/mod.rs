@@ -22,7 +22,7 @@ mod tables;
 mod tests;
 mod topic_creation;
 
-pub use kafka::KafkaOptions;
+pub use kafka::{KafkaOptions, tolerate_migrations};
 use rows::SETTINGS;
 pub use rows::{DEFAULT_BOOTSTRAP, connector_settings};
 pub use source::{SnapshotMode, SourceMode, SourceOptions};
@@ -269,6 +269,9 @@ impl ConnectorConfig {
             false => "expected at least one outbox table",
         };
         require(!self.tables.is_empty(), "table.include.list", &"", expected);
+        let is_pruned = self.kafka.outbox_retention.is_some() && !self.capture.is_enabled();
+        let reason = "outbox.retention.ms would delete the skipped rows; use dead-letter";
+        require(!is_pruned || self.on_error != OnError::Skip, "on.error", &"skip", reason);
         if let Some(start) = self.slot_start_lsn {
             // Without a progress record nothing would say that it was needed once only.
             let is_exact = self.delivery == Delivery::ExactlyOnce;

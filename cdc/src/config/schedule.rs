@@ -15,6 +15,8 @@ pub(crate) struct ScheduleOptions {
     pub(crate) table: Option<TableName>,
     pub(crate) outbox: Option<TableName>,
     pub(crate) poll_interval: Duration,
+    /// Whether a missing table counts as an empty one.
+    pub(crate) is_optional: bool,
 }
 
 type Row = Setting<ScheduleOptions, ConfigError>;
@@ -36,7 +38,12 @@ fn table() -> Parser<Option<TableName>> {
 
 impl Default for ScheduleOptions {
     fn default() -> ScheduleOptions {
-        SETTINGS.with_defaults(ScheduleOptions { table: None, outbox: None, poll_interval: Duration::ZERO })
+        SETTINGS.with_defaults(ScheduleOptions {
+            table: None,
+            outbox: None,
+            poll_interval: Duration::ZERO,
+            is_optional: false,
+        })
     }
 }
 

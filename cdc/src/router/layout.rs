@@ -116,6 +116,11 @@ impl TableLayout {
         }
     }
 
+    /// `row` with nulls for the columns after its last.
+    pub(crate) fn pad(&self, row: &[Cell]) -> Vec<Cell> {
+        row.iter().cloned().chain(std::iter::repeat(Cell::Null)).take(self.columns.len()).collect()
+    }
+
     /// The table's schema-qualified name.
     pub fn table(&self) -> &str {
         &self.table

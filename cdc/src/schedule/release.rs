@@ -27,6 +27,7 @@ pub(super) enum Rows {
     DeferredAfter(i64),
 }
 
+#[derive(Default)]
 pub(super) struct Released {
     pub(super) events: u64,
     /// Whether more events may be due already.

@@ -131,6 +131,12 @@ impl Scheduler {
             self.plan = Some(plan);
             return Ok(released);
         }
+        let missing = "select where to_regclass($1) is null";
+        if self.config.kafka.schedule.is_optional
+            && client.query_opt(missing, &[&self.status.table.quoted()]).await?.is_some()
+        {
+            return Ok(Released::default());
+        }
         let plan = Plan::load(client, &self.config, &self.status.table, &mut self.destination).await?;
         release::requeue_deferred(client, &plan).await?;
         let released = release::run(client, &self.config, &plan, rows, self.limit).await?;

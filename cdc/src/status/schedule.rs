@@ -73,7 +73,7 @@ impl Status {
             State::WaitingForPostgres => Some("the connector is waiting for PostgreSQL"),
             State::WaitingForBroker => Some("the connector is waiting for the broker"),
             State::Standby => Some("the connector is on standby"),
-            State::Stopped => Some("the connector is paused"),
+            State::Stopped => Some("the connector has failed or is paused"),
         }
     }
 }

@@ -67,7 +67,7 @@ pub async fn offsets(config: &SubscriptionConfig) -> Result<Offsets> {
     if offsets.problems.is_empty() {
         let pause: Option<String> =
             database.value(&format!("SELECT to_json(error) FROM {}", database.name("_owner"))).await?;
-        offsets.problems.extend(pause.map(|reason| format!("its last run was paused: {reason}")));
+        offsets.problems.extend(pause.map(|reason| format!("its last run failed: {reason}")));
     }
     offsets.problems.extend(topics.deleted(&positions).iter().map(|topic| topics::deletion(topic, &config.name)));
     Ok(offsets)

@@ -105,7 +105,7 @@ async fn sessions(config: &SubscriptionConfig, status: &SubscriptionStatus) -> S
             SubscriptionError::Fatal(_) if config.on_failure == OnFailure::Stop => return error,
             SubscriptionError::Fatal(reason) => {
                 if status.set(SubscriptionState::Paused, Some(reason.clone())).as_ref() != Some(reason) {
-                    tracing::error!(reason, "the subscription is paused and will be retried");
+                    tracing::error!(reason, "the subscription has failed and will be retried");
                 }
                 delay.clamp(DELAY, DELAY_MAX)
             }

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use clap::Args;
+use pillion_cdc::internal::tolerate_migrations;
 use pillion_cdc::{ConnectorConfig, OnFailure, PostgresUrl, TableName};
 use pillion_console::TraceStore;
 use pillion_trace_context::telemetry::TelemetrySettings;
@@ -40,7 +41,7 @@ Examples:
 
 Without --data-dir, the data is temporary: its default applies only to `broker` and `run`.
 A connector that fails is retried (on.failure=pause), and a row that cannot be published becomes
-a dead letter unless you set on.error. You can drop and recreate tables and schemas while it runs.
+a dead letter unless you set on.error. Your migrations can create, drop and recreate the outbox.
 With an outbox, the table scheduled_events is ready, and the topics outbox.event.* are delivered
 into received_events unless you configure subscriptions.
 
@@ -159,14 +160,17 @@ impl Arguments {
         let mut configuration = Configuration::read(layers, PARTS)?;
         let database = Database::connect(url).await?;
         database.install_triggers().await?;
+        let mut timers = None;
         if let Some(connector) = configuration.connector.as_mut().filter(|_| has_outbox) {
-            add_schedule(&database, connector, schedule.as_deref(), outbox.is_some()).await?;
+            timers = add_schedule(&database, connector, schedule.as_deref(), outbox.is_some()).await?;
         }
-        let (connectors, mut local) = supervised(&mut configuration, &EmbeddedPostgres::connector_url(url).parse()?)?;
+        let own = EmbeddedPostgres::connector_url(url).parse()?;
+        let (connectors, mut local) = supervised(&mut configuration, &own, schedule.is_none())?;
         local.retain(|it| !is_implicit || !connectors.iter().any(|one| one.config.tables.contains(&it.config.table)));
         let outboxes = connectors.iter().map(|it| &it.config).filter(|config| !config.capture.is_enabled());
         let outboxes = outboxes.flat_map(|it| it.tables.iter().map(|table| (table, Some(&*it.publication))));
-        database.watch(&Vec::from_iter(outboxes.chain(local.iter().map(|it| (&it.config.table, None))))).await?;
+        let others = local.iter().map(|it| &it.config.table).chain(&timers).map(|table| (table, None));
+        database.watch(&Vec::from_iter(outboxes.chain(others))).await?;
         let mut tables = Vec::new();
         for subscription in &local {
             tables.push(database.state_of(&subscription.config.table).await?);
@@ -202,18 +206,26 @@ impl Arguments {
 /// Keeps failures from ending the process, which would take the developer's database with it, unless an outbox connector
 /// has `on.failure=stop`. Returns the connectors of the database `own`, and takes its subscriptions out of the
 /// configuration.
-fn supervised(configuration: &mut Configuration, own: &PostgresUrl) -> Result<(Vec<DevConnector>, Vec<Subscription>)> {
+fn supervised(
+    configuration: &mut Configuration,
+    own: &PostgresUrl,
+    is_schedule_implicit: bool,
+) -> Result<(Vec<DevConnector>, Vec<Subscription>)> {
     let is_own = |url: &PostgresUrl| {
         (url.port(), url.database()) == (own.port(), own.database())
             && ["127.0.0.1", "localhost"].contains(&&*url.host())
     };
-    let first = configuration.connector.iter_mut().map(|config| (config, configuration.is_bootstrap_given));
-    let named = configuration.named_connectors.iter_mut().map(|named| (&mut named.config, named.is_bootstrap_given));
+    let first =
+        configuration.connector.iter_mut().map(|it| (it, configuration.is_bootstrap_given, is_schedule_implicit));
+    let named = configuration.named_connectors.iter_mut().map(|it| (&mut it.config, it.is_bootstrap_given, false));
     let mut connectors = Vec::new();
-    for (config, is_bootstrap_given) in first.chain(named) {
+    for (config, is_bootstrap_given, is_schedule_implicit) in first.chain(named) {
         let ends_process = config.on_failure == OnFailure::Stop && !config.capture.is_enabled();
         let is_taken_over = is_own(&config.postgres) && !config.capture.is_enabled() && configuration.arbiter.is_none();
         config.on_failure = if is_taken_over || ends_process { OnFailure::Stop } else { OnFailure::Pause };
+        if is_own(&config.postgres) && !ends_process {
+            tolerate_migrations(config, is_schedule_implicit);
+        }
         connectors.extend(
             is_own(&config.postgres).then(|| DevConnector::new(config.clone(), !is_bootstrap_given, ends_process)),
         );
@@ -225,26 +237,27 @@ fn supervised(configuration: &mut Configuration, own: &PostgresUrl) -> Result<(V
 }
 
 /// Defaults to the table `scheduled_events` if that name is free, and to the outbox that it was created for or the first.
+/// Returns the table.
 async fn add_schedule(
     database: &Database,
     connector: &mut ConnectorConfig,
     given: Option<&str>,
     has_outbox: bool,
-) -> Result<()> {
+) -> Result<Option<TableName>> {
     let table: TableName = given.unwrap_or("scheduled_events").trim().parse()?;
     let first = connector.tables.iter().find(|table| is_plain(table));
-    let Some(outbox) = database.outbox_of(&table, &connector.tables).await?.or(first).cloned() else { return Ok(()) };
+    let Some(outbox) = database.outbox_of(&table, &connector.tables).await?.or(first).cloned() else { return Ok(None) };
     if given.is_none() {
         if connector.tables.contains(&table) || database.state_of(&table).await? == TableState::Unmarked {
             tracing::warn!(%table, "scheduled events are off, because this table is yours; name another in schedule.table");
-            return Ok(());
+            return Ok(None);
         }
         connector.set(config::SCHEDULE_TABLE, &table.to_string())?;
     }
     if !has_outbox {
         connector.set(config::SCHEDULE_OUTBOX_TABLE, &outbox.to_string())?;
     }
-    Ok(())
+    Ok(Some(table))
 }
 
 /// Waits for a state of this process, for at most half a minute.

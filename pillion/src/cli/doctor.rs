@@ -14,7 +14,7 @@ use super::flags::ReplicaSetFlags;
 use super::process::{self, Kind};
 use super::status::condition;
 use super::subscription::Inspection;
-use super::text::{row, without_library_terms, write_columns};
+use super::text::{counted, row, without_library_terms, write_columns};
 use crate::config::{BACKUP_URL, CLUSTER_POSTGRES, Layers, Process};
 
 const ARBITER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -117,10 +117,22 @@ async fn of_connector(config: &ConnectorConfig, process: &Process, is_json: bool
     }
     // A failed check of the database already says why it does not run.
     let is_explained = failed.iter().any(|line| line.0 != checks::Check::Broker.name());
+    let is_usable = failed.is_empty();
     let condition =
         condition::of_connector(config, process).await.filter(|it| !is_explained || it.0 == Verdict::Failed);
     lines.extend(condition.map(|(verdict, message)| ("connector", verdict, message)).inspect(show));
+    if is_usable {
+        lines.extend(open_letters(config).await.inspect(show));
+    }
     lines
+}
+
+/// A warning about the events that were set aside and are still unpublished.
+async fn open_letters(config: &ConnectorConfig) -> Option<Line> {
+    let health = pillion_cdc::outbox::health(config).await.ok()?;
+    let open = super::dead_letter::open_letters(config, &health).await.filter(|open| *open > 0)?;
+    let message = format!("{} not published; see `pillion dead-letter list`", counted(open, "event"));
+    Some(("dead letters", Verdict::Warning, message))
 }
 
 /// The findings about the replica set and the backups.

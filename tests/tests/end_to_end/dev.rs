@@ -12,15 +12,15 @@ const OUTBOX: &str =
     "create table outbox (id uuid primary key, aggregatetype text, aggregateid text, type text, payload bytea);";
 const RESET: &str = "drop schema public cascade; create schema public;";
 
-struct Dev {
+pub(super) struct Dev {
     running: Running,
-    url: String,
+    pub(super) url: String,
     client: Client,
     directory: TempDir,
 }
 
 impl Dev {
-    async fn start(flags: &str) -> Result<Self> {
+    pub(super) async fn start(flags: &str) -> Result<Self> {
         let directory = tempfile::tempdir()?;
         // PostgreSQL runs as another account if this one is root.
         std::fs::set_permissions(&directory, PermissionsExt::from_mode(0o755))?;
@@ -40,7 +40,7 @@ impl Dev {
         Self::start_in(self.directory, flags).await
     }
 
-    async fn stop(mut self) -> Result<()> {
+    pub(super) async fn stop(mut self) -> Result<()> {
         self.running.until_ready().await?;
         self.running.terminate().await
     }
@@ -54,6 +54,20 @@ impl Dev {
         let check =
             || async { Ok(self.client.query(query, &[]).await.is_ok_and(|rows| !rows.is_empty()).then_some(())) };
         wait_for(query, check).await.with_context(|| self.running.log())
+    }
+
+    /// Waits until the topic of orders has `count` events, and returns their keys.
+    pub(super) async fn published(&self, count: usize) -> Result<String> {
+        let consume = format!("consume outbox.event.order -o start --wait --read-committed --count {count} -f %k");
+        self.running.cli(&consume).succeed().await.with_context(|| self.running.log())
+    }
+
+    /// The output of `doctor` or `status`.
+    async fn report(&self, command: &str) -> Result<String> {
+        let console = format!("ui.listen={}", self.running.console().await?);
+        let (_, stdout, stderr) =
+            self.running.cli(command).args(["--postgres", &self.url]).set([console]).output().await?;
+        Ok(stdout + &stderr)
     }
 
     /// Sends a timer with the key `t` all the way, and returns the keys that have been received.
@@ -128,7 +142,8 @@ async fn events_timers_and_the_subscription_work_again_after_a_reset() -> Result
     // The outbox is the developer's now, however long their migration takes.
     dev.sql(RESET).await?;
     dev.running.log_with("waiting for your migration to create the outbox").await?;
-    dev.running.log_with("the connector is paused").await?;
+    dev.running.log_with("the connector has failed").await?;
+    assert!(dev.report("doctor").await?.contains("failed   connector     failed: "));
     dev.sql(&format!("{OUTBOX} {}", event("2"))).await?;
     assert_eq!(dev.received_after_timer().await?, "2t");
     dev.stop().await
@@ -148,23 +163,100 @@ async fn the_developers_own_tables_are_left_alone() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_rows_of_an_unreadable_slot_are_published_once_the_cause_is_fixed() -> Result<()> {
+async fn no_change_of_the_publication_loses_a_deleted_row_or_a_message() -> Result<()> {
     let dev = Dev::start("").await?;
-    assert_eq!(dev.received_after_timer().await?, "t");
-    for mistake in [
-        "alter table outbox rename aggregateid to key; insert into outbox values (gen_random_uuid(), 'order', '1', 'Placed');
-        alter table outbox rename key to aggregateid",
-        "drop publication pillion_outbox; insert into outbox values (gen_random_uuid(), 'order', '1', 'Placed');
-        create publication pillion_outbox for table outbox",
+    let message = "select pg_logical_emit_message(true, 'outbox', json_build_object(
+        'id', gen_random_uuid(), 'aggregatetype', 'order', 'aggregateid', 'm', 'type', 'Placed')::text);";
+    for (mistake, fix) in [
+        ("drop publication pillion_outbox", "create publication pillion_outbox for table outbox"),
+        ("alter publication pillion_outbox drop table outbox", "alter publication pillion_outbox add table outbox"),
+        ("alter publication pillion_outbox set (publish = 'update')", ""),
+        ("alter publication pillion_outbox rename to old", "drop publication old"),
     ] {
-        let skips = || dev.running.log().matches("were published from the table").count();
-        let before = skips();
-        dev.sql(mistake).await?;
-        wait_for(mistake, || async { Ok((skips() > before).then_some(())) }).await.with_context(|| dev.running.log())?;
-        assert_eq!(dev.received_after_timer().await?, "1t");
+        for statement in [mistake, &format!("{} delete from outbox; {message}", event("1")), fix] {
+            dev.sql(statement).await?;
+        }
+        assert_eq!(dev.received_after_timer().await?, "1mt", "{mistake}");
     }
-    assert!(dev.running.cli("outbox audit --postgres").arg(&dev.url).succeed().await?.contains("5 delivered"));
-    assert!(!dev.running.log().contains("on request"));
+    dev.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_row_that_lacks_a_column_becomes_a_dead_letter_that_is_reported_and_can_be_replayed() -> Result<()> {
+    let dev = Dev::start("").await?;
+    let mistake = format!(
+        "alter table outbox rename aggregateid to key; {} delete from outbox; alter table outbox rename key to aggregateid",
+        event("1").replace("aggregateid", "key")
+    );
+    dev.sql(&mistake).await?;
+    assert_eq!(dev.received_after_timer().await?, "t");
+    let letter = dev.running.cli("consume outbox.dead-letter --wait --count 1").succeed().await?;
+    assert!(letter.contains("has no column `aggregateid`") && letter.contains(r#""key":"1""#), "{letter}");
+    assert!(dev.report("doctor").await?.contains("warning  dead letters  1 event not published"));
+    assert!(dev.report("status").await?.contains("1 open of 1"));
+
+    let replay = dev.running.cli("dead-letter replay 0:0 --column aggregateid=1 --column key --postgres");
+    replay.arg(&dev.url).succeed().await?;
+    assert_eq!(dev.received_after_timer().await?, "1t");
+    assert!(!dev.report("doctor").await?.contains("dead letters"));
+    dev.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_provided_outbox_gives_way_to_a_migration_and_its_rows_are_kept() -> Result<()> {
+    let dev = Dev::start("").await?;
+    dev.sql(&event("1")).await?;
+    dev.sql(&format!("create schema other; set local search_path = other; {OUTBOX}")).await?;
+    dev.sql(&format!("create table a (); do $$ begin if to_regclass('outbox') is null then {OUTBOX} end if; end $$"))
+        .await?;
+    dev.sql(&OUTBOX.replace("table", "table if not exists")).await?;
+    dev.sql("select 1 / count(*) from outbox").await?;
+
+    let migration = OUTBOX.replace("table outbox", r#"TABLE "public"."outbox""#);
+    dev.sql(&format!(
+        "-- The outbox\ncreate table b (); {migration} alter publication pillion_outbox add table outbox"
+    ))
+    .await?;
+    dev.sql(&event("2")).await?;
+    assert_eq!(dev.published(2).await?, "12");
+    let log = dev.running.log_with("its rows were copied").await?;
+    let copy = log.split('"').find(|word| word.starts_with("pillion_replaced.")).context("no copy")?;
+    assert_eq!(dev.client.query_one(&format!("select aggregateid from {copy}"), &[]).await?.get::<_, &str>(0), "1");
+    assert!(dev.sql(OUTBOX).await.is_err(), "the developer's own table is never replaced");
+    dev.stop().await
+}
+
+/// The queries are SQLAlchemy's and Prisma's. `make outbox-examples` runs the tools themselves.
+#[tokio::test(flavor = "multi_thread")]
+async fn alembic_and_prisma_find_only_the_developers_tables() -> Result<()> {
+    let dev = Dev::start("").await?;
+    let list = async |condition: &str| -> Result<String> {
+        let query = format!(
+            "select concat(string_agg(relname, ' ' order by relname)) from pg_catalog.pg_class
+            where relkind = 'r' and relnamespace = 'public'::regnamespace and {condition}"
+        );
+        Ok(dev.client.query_one(&query, &[]).await?.get(0))
+    };
+    let is_visible = "pg_catalog.pg_class.relpersistence != 't' and pg_catalog.pg_table_is_visible(oid)";
+    assert!(list(is_visible).await?.starts_with("outbox "));
+    dev.sql("create table alembic_version ()").await?;
+    assert_eq!(list(is_visible).await?, "alembic_version");
+    assert!(list("pg_table_is_visible(oid)").await?.contains("outbox"));
+    assert_eq!(dev.received_after_timer().await?, "t");
+
+    let prisma = "SELECT EXISTS(SELECT 1 FROM pg_namespace WHERE nspname = $1), version(), current_setting('server_version_num')";
+    assert!(dev.client.query_one(prisma, &[&"public"]).await?.get::<_, &str>(1).starts_with("PostgreSQL "));
+    dev.running.log_with("waiting for your migration to create the outbox").await?;
+    assert_eq!(list("true").await?, "alembic_version");
+    dev.sql(&format!("{RESET} {OUTBOX} {}", event("1"))).await?;
+    assert_eq!(dev.published(2).await?, "t1");
+    dev.running.until_ready().await?;
+    assert_eq!(list("true").await?, "outbox");
+    let has_no_problem = || async {
+        let status = dev.report("status").await?;
+        Ok((status.contains("streaming") && !status.contains("connector default")).then_some(()))
+    };
+    wait_for("a status without problems", has_no_problem).await?;
     dev.stop().await
 }
 

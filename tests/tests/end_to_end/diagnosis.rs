@@ -4,6 +4,7 @@ use anyhow::{Context, Result};
 use pillion_test_kit::postgres::Rows;
 use pillion_test_kit::{Pillion, Running, wait_for};
 use pillion_test_postgres::{HeldPort, Server};
+use rustix::process::Signal;
 use tempfile::TempDir;
 use tokio_postgres::Client;
 
@@ -70,8 +71,8 @@ async fn a_bad_row_is_reported_from_the_console_the_data_directory_or_the_slot()
     assert!(status.contains("connectors are unknown"), "{status}");
 
     Rows::of("Order Line").insert(&scene.client).await?;
-    assert_eq!(scene.reports("doctor --set log.dirs=elsewhere", "failed   connector     paused: row 1").await?, 1);
-    assert_eq!(scene.reports("doctor --set ui.listen=none", "failed   connector     paused: row 1").await?, 1);
+    assert_eq!(scene.reports("doctor --set log.dirs=elsewhere", "failed   connector     failed: row 1").await?, 1);
+    assert_eq!(scene.reports("doctor --set ui.listen=none", "failed   connector     failed: row 1").await?, 1);
     assert_eq!(scene.reports(&format!("doctor {BLIND}"), "blocked: row 1").await?, 1);
     assert_eq!(scene.reports(&format!("status {BLIND}"), "on.error=dead-letter").await?, 0);
     running.terminate().await?;
@@ -83,6 +84,31 @@ async fn a_bad_row_is_reported_from_the_console_the_data_directory_or_the_slot()
     let mut running = scene.run("--set on.error=skip").await?;
     assert_eq!(scene.reports("doctor --set ui.listen=none", "ok       connector").await?, 0);
     running.terminate().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_separate_connector_that_is_frozen_or_killed_is_not_reported_as_healthy() -> Result<()> {
+    let scene = Scene::new("").await?;
+    // Its connector has the same name, and is healthy.
+    let mut other = scene.run("--set slot.name=other --set message.prefix=none").await?;
+    let mut connector = scene.command("cdc --set ui.listen=none -b").arg(other.address()).spawn()?;
+    assert_eq!(scene.reports("doctor", "ok       connector").await?, 0);
+
+    connector.signal(Signal::STOP)?;
+    assert_eq!(scene.reports("doctor", "failed   connector     not responding").await?, 1);
+    let status = scene.command("status").succeed().await?;
+    assert!(status.contains("connector default: not responding") && !status.contains("streaming"), "{status}");
+    scene.client.batch_execute("create role blind login replication password 'blind'").await?;
+    let blind = format!(
+        "doctor --postgres postgresql://blind:blind@{}",
+        scene.postgres.url().rsplit('@').next().unwrap_or_default()
+    );
+    scene.reports(&blind, "whether it publishes is unknown").await?;
+
+    connector.kill().await?;
+    scene.reports("doctor", "warning  connector     not running").await?;
+    scene.reports("status", "connector default: not running").await?;
+    other.terminate().await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::{Context, Result, bail, ensure};
-use pillion_test_kit::postgres::{Rows, until_streaming};
+use pillion_test_kit::postgres::{Rows, connect, until_streaming};
 use pillion_test_kit::{PATIENCE, Pillion, Running, program, succeed, tool, wait_for};
 use pillion_test_postgres::Server;
 use tokio::process::Command;
@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use tokio_postgres::Client;
 
 use super::consumed::{Consumed, group_member, read_to_end, read_until};
+use super::dev::Dev;
 
 const ORDERS: usize = 25;
 /// Every fifth order is rolled back.
@@ -164,7 +165,7 @@ async fn check(words: &[String], is_traced: bool) -> Result<()> {
 }
 
 /// The tool's migration creates the same table as pillion would, and an event that the model writes is published.
-async fn check_model(kind: &str, script: &str) -> Result<()> {
+async fn check_model(kind: &str, script: &str, reset: &str) -> Result<()> {
     const COLUMNS: &str = "SELECT string_agg(concat_ws(' ', column_name, data_type, character_maximum_length, \
         datetime_precision, is_nullable, column_default IS NULL), ', ' ORDER BY column_name) \
         FROM information_schema.columns WHERE table_name = $1";
@@ -187,7 +188,18 @@ async fn check_model(kind: &str, script: &str) -> Result<()> {
 
     Pillion::new("outbox init --apply --table public.reference --postgres").arg(&url).succeed().await?;
     assert_eq!(migrated, shop.database.query_one(COLUMNS, &[&"reference"]).await?.get::<_, String>(0));
-    Ok(())
+    check_model_in_dev(kind, script, reset).await
+}
+
+/// The first migration and a reset succeed on the database of `pillion dev`, and no event is lost.
+async fn check_model_in_dev(kind: &str, script: &str, reset: &str) -> Result<()> {
+    let (words, dev) = (built(kind).await?, Dev::start("").await?);
+    Rows::of("order").key(1).insert(&connect(&dev.url).await?).await?;
+    for script in [". ./migrate.sh", script, reset, script] {
+        succeed(command(&words, &["sh", "-ec", script]).env("DATABASE_URL", &dev.url)).await?;
+    }
+    assert_eq!(dev.published(3).await?, "14242");
+    dev.stop().await
 }
 
 /// Builds a program by its script, which fetches what it needs. One at a time: two are built in one folder.
@@ -280,17 +292,23 @@ fetched! {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "fetches packages: make outbox-examples"]
 async fn an_outbox_in_sqlalchemy() -> Result<()> {
-    check_model("sqlalchemy", "python place_order.py").await
+    check_model("sqlalchemy", "python place_order.py", "alembic check; alembic downgrade base; alembic upgrade head")
+        .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "fetches packages: make outbox-examples"]
 async fn an_outbox_in_django() -> Result<()> {
-    check_model("django", "python manage.py place_order").await
+    check_model(
+        "django",
+        "python manage.py place_order",
+        "python manage.py migrate shop zero; python manage.py migrate",
+    )
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "fetches packages: make outbox-examples"]
 async fn an_outbox_in_prisma() -> Result<()> {
-    check_model("prisma", "node place_order.mjs").await
+    check_model("prisma", "node place_order.mjs", "prisma migrate reset --force").await
 }

@@ -51,14 +51,14 @@ async fn a_refused_row_pauses_only_its_connector_until_the_cause_is_fixed() -> R
     })
     .await?;
     let log = pillion.log();
-    assert_eq!(log.matches("is paused").count(), 1, "{log}");
+    assert_eq!(log.matches("has failed and").count(), 1, "{log}");
     assert!(is_ready(&pillion, "?part=outbox&allow=paused").await?);
     let console = pillion.console().await?;
     assert_eq!(output(&["health", "--console", console]).await?.0, 1);
     assert_eq!(output(&["health", "--console", console, "--allow-paused"]).await?.0, 0);
     let status = pillion.cli(&format!("status --console {console} --postgres {}", postgres.url()));
     let screen = status.succeed().await?;
-    assert!(screen.contains("connector default has been paused for"), "{screen}");
+    assert!(screen.contains("connector default failed "), "{screen}");
     let document = status.arg("--json").json().await?;
     let reason = document["connectors"][0]["paused"]["reason"].as_str();
     assert!(reason.is_some_and(|reason| reason.contains("max.message.bytes")), "{document}");

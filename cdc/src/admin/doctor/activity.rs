@@ -14,22 +14,57 @@ use crate::postgres::quoting::identifier;
 use crate::postgres::{Control, ControlError, Lsn};
 use crate::router::Router;
 
-/// Whether a process holds the connector's slot, or polls for it.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// A connector sends its position at least once a second, also while it waits for the broker.
+const SILENT_CHECKS_MAX: usize = 50;
+
+/// What the process of a connector does, as far as the database shows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Activity {
+    /// No process holds the slot, or polls.
+    Absent,
+    /// The process responds. A poller that stops responding loses its lock.
+    Responsive,
+    /// The process holds the slot, but has sent nothing for five seconds.
+    Silent,
+    /// The process holds the slot, and the role may not see whether it responds.
+    Connected,
+}
+
+/// Watches the connector's session until it shows a sign of life, for a few seconds at most.
 ///
 /// # Errors
 /// When the database cannot be queried.
-pub async fn is_running(config: &ConnectorConfig) -> Result<bool, ControlError> {
+pub async fn activity(config: &ConnectorConfig) -> Result<Activity, ControlError> {
     let control = Control::connect(&config.postgres).await?;
-    // Each retry of a paused connector holds the slot for a moment.
+    let client = control.client();
+    // Each retry of a failed connector holds the slot for a moment.
     let is_new = "select from pg_replication_slots join pg_stat_activity on pid = active_pid
         where slot_name = $1 and backend_start > now() - interval '2 seconds'";
     for _ in 0..20 {
-        if control.client().query_opt(is_new, &[&config.slot]).await?.is_none() {
+        if client.query_opt(is_new, &[&config.slot]).await?.is_none() {
             break;
         }
-        tokio::time::sleep(Duration::from_millis(100)).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
-    Ok(reader(control.client(), config).await?.is_some())
+    // The reply's time is from the connector's clock, so only a change of it counts.
+    let reply = "select concat(reply_time) from pg_replication_slots join pg_stat_replication on pid = active_pid
+        where slot_name = $1 and state is not null";
+    let mut first: Option<String> = None;
+    for _ in 0..SILENT_CHECKS_MAX {
+        if reader(client, config).await?.is_none() {
+            return Ok(Activity::Absent);
+        } else if config.source_options.mode == SourceMode::Polling {
+            return Ok(Activity::Responsive);
+        }
+        let Some(row) = client.query_opt(reply, &[&config.slot]).await? else { return Ok(Activity::Connected) };
+        let latest: String = row.try_get(0)?;
+        if *first.get_or_insert_with(|| latest.clone()) != latest {
+            return Ok(Activity::Responsive);
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+    Ok(Activity::Silent)
 }
 
 /// The error with which an outbox connector stops within the first changes of its idle slot. It consumes nothing.

@@ -89,11 +89,11 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
     }
 
     async fn insert(&mut self, relation_id: u32, row: &[Cell]) -> Result<(), Ended> {
-        let (name, layout, membership) = loop {
+        let (name, layout, padded, membership) = loop {
             match self.tables.get(relation_id).map_err(Ended::Fatal)?.cloned() {
                 None => return Ok(()),
-                Some(Table { name, layout, state: TableState::Classified(membership) }) => {
-                    break (name, layout, membership);
+                Some(Table { name, layout, padded, state: TableState::Classified(membership) }) => {
+                    break (name, layout, padded, membership);
                 }
                 Some(_) => Box::pin(self.classify(relation_id)).await?,
             }
@@ -103,10 +103,12 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
             return Ok(());
         }
         let (position, commit_time_micros) = self.reader.next_row(name)?;
-        let layout = match layout {
-            Ok(layout) => layout,
-            Err(error) => return self.unfit_row(&position, &error),
+        let (layout, unfit) = match (layout, padded) {
+            (Ok(layout), _) => (layout, None),
+            (Err(error), Some(padded)) => (Arc::clone(&padded), Some((error, padded.pad(row)))),
+            (Err(error), None) => return self.unfit_row(&position, &error),
         };
+        let row = unfit.as_ref().map_or(row, |(_, padded)| padded);
         if self.is_published(&position, || layout.id_of(row))? {
             return Ok(());
         }
@@ -116,6 +118,9 @@ impl<'s, 'a, S: ReplicationSession, P: Publisher> RowHandler<'s, 'a, S, P> {
         let poison = PoisonContent::Row { layout: &layout, row };
         if let Some(refusal) = self.writer.refusal(&position).cloned() {
             return self.poison(position, refusal.reason.into(), poison).await;
+        }
+        if let Some((error, _)) = &unfit {
+            return self.poison(position, LayoutError::clone(error).into(), poison).await;
         }
         if membership == Membership::Unknown {
             let reason = unknown_table(&position.table);

@@ -7,7 +7,7 @@ use crate::catalog::{self, Candidate, Membership};
 use crate::config::{ConfigError, ConnectorConfig};
 use crate::connector::error::ConnectorError;
 use crate::postgres::TableName;
-use crate::postgres::pgoutput::{Operation, Relation};
+use crate::postgres::pgoutput::{Column, Operation, Relation};
 use crate::router::{InvalidOperation, LayoutError, Router, TableLayout};
 
 /// Most relations, and most domains, that are remembered. Beyond it, relations that are not the outbox's are forgotten.
@@ -16,6 +16,7 @@ const TABLES_MAX: usize = 10_000;
 /// Tables by object id; a new session describes them anew.
 pub(super) struct Tables {
     invalid_operation: InvalidOperation,
+    tolerates_missing_columns: bool,
     by_id: BTreeMap<u32, Table>,
     /// Whether a relation that is not in `by_id` may be one that was forgotten.
     has_forgotten: bool,
@@ -31,6 +32,8 @@ pub(super) struct Table {
     /// A table that does not fit the options is an error at its first row that is not published yet: the stream may
     /// repeat rows from before a column was renamed.
     pub(super) layout: Result<Arc<TableLayout>, Arc<LayoutError>>,
+    /// The layout with the missing columns appended, if `on.error` applies to the rows of such a table.
+    pub(super) padded: Option<Arc<TableLayout>>,
     pub(super) state: TableState,
 }
 
@@ -46,6 +49,7 @@ impl Tables {
     pub(super) fn new(config: &ConnectorConfig) -> Tables {
         Tables {
             invalid_operation: config.router.invalid_operation,
+            tolerates_missing_columns: config.kafka.tolerates_missing_columns,
             by_id: BTreeMap::new(),
             has_forgotten: false,
             base_types: BTreeMap::new(),
@@ -76,8 +80,9 @@ impl Tables {
             }
         }
         let layout = router.layout(&relation).map(Arc::new).map_err(Arc::new);
+        let padded = (layout.is_err() && self.tolerates_missing_columns).then(|| padded(router, &mut relation));
         let name = TableName { schema: relation.schema, name: relation.name };
-        let table = Table { name: name.to_string().into(), layout, state: TableState::Described(name.into()) };
+        let table = Table { name: name.to_string().into(), layout, padded, state: TableState::Described(name.into()) };
         self.by_id.insert(relation.id, table);
         Ok(())
     }
@@ -133,6 +138,15 @@ impl Tables {
             }
         }
         Ok(())
+    }
+}
+
+fn padded(router: &Router, relation: &mut Relation) -> Arc<TableLayout> {
+    loop {
+        match router.layout(relation) {
+            Ok(layout) => return Arc::new(layout),
+            Err(missing) => relation.columns.push(Column { name: missing.column, type_id: 0, type_modifier: -1 }),
+        }
     }
 }
 

@@ -75,11 +75,11 @@ impl Failure {
         let reason = causes::text(error);
         let logged_at = match &previous {
             Some(previous) if previous.reason == reason && previous.logged_at.elapsed() < REMINDER_INTERVAL => {
-                tracing::debug!(reason, "the connector is still paused");
+                tracing::debug!(reason, "the connector has failed again");
                 previous.logged_at
             }
             _ => {
-                tracing::error!(reason, "the connector is paused and will be retried (on.failure=pause)");
+                tracing::error!(reason, "the connector has failed and will be retried (on.failure=pause)");
                 Instant::now()
             }
         };

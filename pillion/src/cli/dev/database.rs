@@ -41,10 +41,10 @@ impl Database {
     }
 
     pub(super) async fn install_triggers(&self) -> Result<()> {
-        Ok(self.client.batch_execute(include_str!("triggers.sql")).await?)
+        Ok(self.client.batch_execute(concat!(include_str!("triggers.sql"), include_str!("migrations.sql"))).await?)
     }
 
-    /// Applies the triggers to outboxes, which have a publication, and to the tables of subscriptions.
+    /// Applies the triggers to outboxes, which have a publication, and to the tables of subscriptions and schedules.
     pub(super) async fn watch(&self, watched: &[(&TableName, Option<&str>)]) -> Result<()> {
         for (table, publication) in watched {
             let insert = "INSERT INTO information_schema.pillion_dev_watched VALUES ($1, $2)";
@@ -66,19 +66,11 @@ impl Database {
         Ok(self.client.query_one(query, &[]).await?.try_get(0)?)
     }
 
-    /// Keeps writers out of a publication's tables until the result is dropped.
-    pub(super) async fn lock_tables(&self, publication: &str) -> Result<Self> {
-        let query =
-            "SELECT concat('BEGIN;', string_agg(format('LOCK %I.%I IN SHARE MODE', schemaname, tablename), ';'))
-            FROM pg_publication_tables WHERE pubname = $1";
-        let session = Self::connect(&self.url).await?;
-        session.client.batch_execute(self.client.query_one(query, &[&publication]).await?.try_get(0)?).await?;
-        Ok(session)
-    }
-
-    pub(super) async fn advance_slot(&self, slot: &str) -> Result<()> {
-        self.client.execute("SELECT FROM pg_replication_slot_advance($1, pg_current_wal_lsn())", &[&slot]).await?;
-        Ok(())
+    /// The copies of the tables that had rows when they gave way to a migration.
+    pub(super) async fn replaced_tables(&self) -> Result<Vec<String>> {
+        let query = "SELECT ARRAY(SELECT oid::regclass::text FROM pg_class
+            WHERE relnamespace = to_regnamespace('pillion_replaced') AND relkind = 'r' ORDER BY oid DESC LIMIT 100)";
+        Ok(self.client.query_one(query, &[]).await?.try_get(0)?)
     }
 
     pub(super) async fn state_of(&self, table: &TableName) -> Result<TableState> {

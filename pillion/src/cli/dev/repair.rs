@@ -26,11 +26,20 @@ pub(super) struct Repair {
     schema: (Option<i64>, Instant),
     /// The version for which the tables were last recreated, and the indexes of the connectors whose outboxes existed.
     repaired: (Option<i64>, Vec<usize>),
+    /// The copies of replaced tables that have been logged.
+    replaced: Vec<String>,
 }
 
 impl Repair {
     pub(super) fn new(database: Database, connectors: Vec<DevConnector>, subscriptions: Vec<DevSubscription>) -> Self {
-        Self { database, connectors, subscriptions, schema: (None, Instant::now()), repaired: (None, Vec::new()) }
+        Self {
+            database,
+            connectors,
+            subscriptions,
+            schema: (None, Instant::now()),
+            repaired: (None, Vec::new()),
+            replaced: Vec::new(),
+        }
     }
 
     pub(super) fn first_connector(&self) -> Option<&ConnectorConfig> {
@@ -77,6 +86,11 @@ impl Repair {
         }
         let Some(version) = settled else { return Ok(()) };
         if self.repaired.0 != settled {
+            let replaced = self.database.replaced_tables().await?;
+            for copy in replaced.iter().filter(|copy| !self.replaced.contains(copy)) {
+                tracing::warn!(copy, "a table of `pillion dev` gave way to your migration; its rows were copied");
+            }
+            self.replaced = replaced;
             let mut complete = Vec::new();
             for (index, connector) in self.connectors.iter().enumerate() {
                 complete.extend(recreate_tables(&mut self.database, &connector.config).await?.then_some(index));
@@ -84,7 +98,7 @@ impl Repair {
             self.repaired = (settled, complete);
         }
         for index in &self.repaired.1 {
-            self.connectors[*index].restart_if_fixed(&self.database, version).await?;
+            self.connectors[*index].restart_if_fixed(version).await;
         }
         Ok(())
     }

@@ -1,22 +1,27 @@
 //! Whether a connector or a subscription runs, and why not. The sources are the process's console, the failures in its
 //! data directory, and the database, in that order.
 
-use pillion_cdc::ConnectorConfig;
 use pillion_cdc::checks::Verdict::{self, Failed, Passed, Warning};
 use pillion_cdc::internal::subscription::SubscriptionConfig;
-use pillion_cdc::internal::{blocking_row, is_running};
+use pillion_cdc::internal::{Activity, activity, blocking_row};
+use pillion_cdc::{ConnectorConfig, PostgresUrl};
 use pillion_client::{ClientConfig, SecurityConfig};
 
 use super::console::{self, ConsoleAccess, Overview};
 use crate::backups::restored::{ON_HOLD, Restored};
+use crate::cli::duration;
 use crate::config::Process;
 use crate::failures;
 
-/// A verdict, and words that follow "it is".
+/// A verdict, and a state with its cause.
 pub(in crate::cli) type Condition = (Verdict, String);
 
-const UNKNOWN: &str = "not running. Start it with `pillion run` or `pillion cdc`. If it has stopped or paused, the cause \
+const UNKNOWN: &str = "not running. Start it with `pillion run` or `pillion cdc`. If it has failed or is paused, the cause \
     is not known here; see its log";
+const SILENT: &str = "not responding: its process holds the slot, but has sent nothing for 5 s. Check whether the process \
+    is frozen or cut off from the database, and restart it";
+const CONNECTED: &str = "connected to the database, but whether it publishes is unknown. Set ui.listen to its console, or \
+    grant pg_monitor to the role";
 
 /// `None` if neither the process nor the database responds.
 pub(in crate::cli) async fn of_connector(config: &ConnectorConfig, process: &Process) -> Option<Condition> {
@@ -27,20 +32,26 @@ pub(in crate::cli) async fn of_connector(config: &ConnectorConfig, process: &Pro
     };
     let state = it.state.replace('_', " ");
     Some(match (it.paused, it.last_error, it.prune_error) {
-        (Some(pause), ..) => (Failed, format!("paused: {}", pause.reason)),
+        (Some(pause), ..) => (Failed, format!("failed: {}", pause.reason)),
         _ if it.suspended_since_ms.is_some() => (Warning, "paused in the web console; resume it there".to_owned()),
         (_, Some(error), _) => (Warning, format!("{state}: {error}")),
         (.., Some(error)) => (Warning, format!("{state}, but the outbox cannot be pruned: {error}")),
-        _ => (Passed, state),
+        _ => (if state == "streaming" { Passed } else { Warning }, state),
     })
 }
 
 /// `may_peek` allows it to decode an idle slot, which a starting connector has to wait for.
 pub(super) async fn without_console(config: &ConnectorConfig, process: &Process, may_peek: bool) -> Option<Condition> {
-    let recorded = failures::cause(&process.data_directory, &config.postgres, &config.slot);
-    Some(match (is_running(config).await, recorded) {
-        (Ok(true), None) => (Passed, "connected to the database; no console reports more (ui.listen)".to_owned()),
-        (Ok(true), Some(cause)) => (Warning, format!("connected to the database, but was {cause}")),
+    let recorded = recorded(process, &config.postgres, &config.slot);
+    Some(match (activity(config).await, recorded) {
+        (Ok(Activity::Silent), _) => (Failed, SILENT.to_owned()),
+        (Ok(Activity::Responsive), None) => {
+            (Passed, "connected to the database; no console reports more (ui.listen)".to_owned())
+        }
+        (Ok(Activity::Connected), None) => (Warning, CONNECTED.to_owned()),
+        (Ok(Activity::Responsive | Activity::Connected), Some(cause)) => {
+            (Warning, format!("connected to the database; earlier it {cause}"))
+        }
         (_, Some(cause)) => (Failed, cause),
         (Err(_), None) => return None,
         _ if matches!(Restored::read(&process.data_directory), Ok(Some(_))) => (Warning, format!("on hold: {ON_HOLD}")),
@@ -55,9 +66,15 @@ pub(in crate::cli) async fn of_subscription(config: &SubscriptionConfig, process
     let mut listed = overview.into_iter().flat_map(|overview| overview.subscriptions);
     let table = config.table.to_string();
     match listed.find(|it| it.table == table && console::is_database(&it.database, &config.postgres)) {
-        Some(it) => (it.state == "paused").then(|| format!("paused: {}", it.problems.join("; "))),
-        None => failures::cause(&process.data_directory, &config.postgres, &table),
+        Some(it) => (it.state == "paused").then(|| format!("failed: {}", it.problems.join("; "))),
+        None => recorded(process, &config.postgres, &table),
     }
+}
+
+/// The failure in the data directory. It shows its age, because another process may have taken over since.
+pub(super) fn recorded(process: &Process, database: &PostgresUrl, object: &str) -> Option<String> {
+    let (cause, age) = failures::cause(&process.data_directory, database, object)?;
+    Some(format!("{cause} (recorded {} ago)", duration::text(age)))
 }
 
 async fn overview(process: &Process, servers: &[String], security: &SecurityConfig) -> Option<Overview> {

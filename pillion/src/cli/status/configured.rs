@@ -62,20 +62,21 @@ impl Configured {
     pub(super) async fn problems(&self, look: Option<&Look>, may_peek: bool) -> Vec<String> {
         let (console, mut problems) = (look.and_then(|look| look.console.as_ref()), Vec::new());
         for (name, config) in &self.connectors {
-            if !console
-                .is_some_and(|console| console.connectors.iter().any(|it| it.name == *name && it.state != "standby"))
+            // A look may have found that a URL alone means a table connector.
+            let found = look.iter().flat_map(|look| &look.connectors).find(|it| it.name == *name);
+            let config = found.map_or(config, |it| &it.config);
+            if look.and_then(|look| look.in_console(name, config)).is_none_or(|it| it.state == "standby")
                 && let Some((verdict, condition)) = condition::without_console(config, &self.process, may_peek).await
                 && verdict != Verdict::Passed
             {
-                problems.push(format!("connector {name} is {condition}"));
+                problems.push(format!("connector {name}: {condition}"));
             }
         }
         for config @ SubscriptionConfig { name, .. } in &self.subscriptions {
             if !console.is_some_and(|console| console.subscriptions.iter().any(|it| it.name == *name)) {
-                let cause =
-                    crate::failures::cause(&self.process.data_directory, &config.postgres, &config.table.to_string());
-                let unknown = "in an unknown state, because no console reports it; run `pillion subscription status`";
-                problems.push(format!("subscription {name} is {}", cause.as_deref().unwrap_or(unknown)));
+                let cause = condition::recorded(&self.process, &config.postgres, &config.table.to_string());
+                let unknown = "its state is unknown, because no console reports it; run `pillion subscription status`";
+                problems.push(format!("subscription {name}: {}", cause.as_deref().unwrap_or(unknown)));
             }
         }
         problems

@@ -106,8 +106,21 @@ impl Connector {
         self.slot_name == config.slot && is_database(&self.database, &config.postgres)
     }
 
+    /// As [`is`](Self::is), but the process may know the database's server by another address.
+    pub(super) fn may_be(&self, config: &ConnectorConfig) -> bool {
+        let database = self.database.rsplit('/').next().unwrap_or_default();
+        let is_described = !self.slot_name.is_empty() && !database.is_empty();
+        let is_same = self.slot_name == config.slot && config.postgres.to_string().ends_with(&format!("/{database}"));
+        self.captures_tables() == config.capture.is_enabled() && (is_same || !is_described)
+    }
+
     pub(super) fn shown_state(&self) -> String {
-        if self.paused.is_some() || self.suspended_since_ms.is_some() { "paused" } else { &self.state }.to_owned()
+        match (&self.paused, self.suspended_since_ms) {
+            (_, Some(_)) => "paused",
+            (Some(_), None) => "failed",
+            (None, None) => &self.state,
+        }
+        .to_owned()
     }
 
     pub(super) fn captures_tables(&self) -> bool {

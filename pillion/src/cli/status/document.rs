@@ -84,7 +84,7 @@ fn group(lag: &GroupLag, rates: &Rates) -> Value {
 }
 
 fn connector(connector: &Connector, look: &Look, rates: &Rates) -> Value {
-    let known = look.in_console(connector);
+    let known = look.in_console(&connector.name, &connector.config);
     let health = connector.health.as_ref().ok();
     let slot = health.and_then(|health| health.slot.as_ref());
     let polling = health.and_then(|health| health.polling.as_ref());

@@ -106,10 +106,10 @@ impl Look {
         })
     }
 
-    /// What the console reports for the connector of the same name and kind.
-    pub(super) fn in_console(&self, Connector { name, config, .. }: &Connector) -> Option<&console::Connector> {
+    /// What the console reports for this connector. Another process may have one of the same name on another slot.
+    pub(super) fn in_console(&self, name: &str, config: &ConnectorConfig) -> Option<&console::Connector> {
         let running = &self.console.as_ref()?.connectors;
-        running.iter().find(|one| one.name == *name && one.captures_tables() == config.capture.is_enabled())
+        running.iter().find(|one| one.name == name && one.may_be(config))
     }
 }
 

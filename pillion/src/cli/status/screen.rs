@@ -195,7 +195,7 @@ fn write_connectors(out: &mut impl Write, look: &Look, rates: &Rates) -> io::Res
 }
 
 fn connector_row(connector: &Connector, look: &Look, rates: &Rates) -> [String; 9] {
-    let known = look.in_console(connector);
+    let known = look.in_console(&connector.name, &connector.config);
     let health = connector.health.as_ref().ok();
     let slot = health.and_then(|health| health.slot.as_ref());
     let polling = health.and_then(|health| health.polling.as_ref());
@@ -205,7 +205,11 @@ fn connector_row(connector: &Connector, look: &Look, rates: &Rates) -> [String; 
         (None, None, _) => "unknown".to_owned(),
         (None, Some(_), None) => polls.unwrap_or("no slot").to_owned(),
         (None, Some(_), Some(slot)) if slot.is_lost => "slot lost".to_owned(),
-        (None, Some(_), Some(slot)) => if slot.holder.is_some() { "streaming" } else { "not running" }.to_owned(),
+        (None, Some(_), Some(slot)) if slot.holder.is_none() => "not running".to_owned(),
+        (None, ..) if look.problems.iter().any(|it| it.starts_with(&format!("connector {}: ", connector.name))) => {
+            "connected".to_owned()
+        }
+        (None, ..) => "streaming".to_owned(),
     };
     let letters = health.and_then(|health| health.cluster.as_ref().ok()).map(|cluster| cluster.dead_letters);
     let letters = letters.map(|all| match connector.open_letters {
@@ -287,7 +291,8 @@ fn write_subscriptions(out: &mut impl Write, console: &Overview) -> io::Result<(
     for one in &console.subscriptions {
         let [delivered, pending, failing] = [Some(one.delivered), one.pending, one.failing].map(or_dash);
         let oldest = or_dash(one.oldest_age_ms.map(Duration::from_millis).map(duration::text));
-        table.push([one.name.clone(), one.state.clone(), delivered, pending, failing, oldest]);
+        let state = if one.state == "paused" { "failed" } else { &one.state };
+        table.push([one.name.clone(), state.to_owned(), delivered, pending, failing, oldest]);
     }
     writeln!(out)?;
     table.write(out)
@@ -309,7 +314,7 @@ fn write_errors(out: &mut impl Write, look: &Look) -> io::Result<()> {
     for connector in look.console.iter().flat_map(|console| &console.connectors) {
         if let Some(pause) = &connector.paused {
             let (name, time) = (&connector.name, duration::text(elapsed_since(pause.since_ms)));
-            errors.push(format!("connector {name} has been paused for {time}: {}", pause.reason));
+            errors.push(format!("connector {name} failed {time} ago: {}", pause.reason));
         }
         errors.extend(connector.suspended_since_ms.map(|since_ms| {
             let time = duration::text(elapsed_since(since_ms));

@@ -1,0 +1,122 @@
+-- The tables that `pillion dev` provides give way to the developer's migrations. This follows triggers.sql.
+SET LOCAL search_path = information_schema;
+
+CREATE OR REPLACE VIEW pillion_dev_provided AS
+    SELECT c.oid::regclass AS relation, nspname, relname, nspname || '.' || relname AS name
+    FROM pg_description JOIN pg_class c ON reltype = objoid JOIN pg_namespace n ON n.oid = relnamespace
+    WHERE objoid >= 16384 AND classoid = 'pg_type'::regclass AND description = 'provided by pillion dev';
+
+-- Drops provided tables, and keeps their events in the schema pillion_replaced. After a failure the tables stay, and the
+-- migration reports them.
+CREATE OR REPLACE FUNCTION pillion_dev_remove(relations regclass[]) RETURNS void
+LANGUAGE plpgsql SET search_path = information_schema SET application_name = pillion SET lock_timeout = '10s'
+SET client_min_messages = warning AS $$
+DECLARE
+    it record;
+    has_rows boolean;
+BEGIN
+    FOR attempt IN 1..5 LOOP
+        BEGIN
+            FOR it IN SELECT * FROM pillion_dev_provided WHERE relation = ANY (relations) LOOP
+                EXECUTE format('LOCK %s', it.relation);
+                EXECUTE format('SELECT EXISTS (TABLE %s)', it.relation) INTO has_rows;
+                -- A subscription's other tables hold no events.
+                IF has_rows AND it.name NOT IN (SELECT name || unnest('{_failures,_owner,_offsets,_checkpoints,_ids}'::text[])
+                    FROM pillion_dev_watched WHERE publication IS NULL)
+                THEN
+                    CREATE SCHEMA IF NOT EXISTS pillion_replaced;
+                    EXECUTE format('CREATE TABLE pillion_replaced.%I AS TABLE %s',
+                        left(it.relname, 48) || '_' || it.relation::oid, it.relation);
+                END IF;
+                EXECUTE format('DROP FUNCTION IF EXISTS %I.%I(integer); DROP TABLE %s', it.nspname, it.relname || '_take', it.relation);
+            END LOOP;
+            RETURN;
+        EXCEPTION
+            WHEN deadlock_detected THEN NULL;
+            WHEN OTHERS THEN
+                RAISE WARNING 'pillion dev cannot remove its own tables: %', SQLERRM;
+                RETURN;
+        END;
+    END LOOP;
+END $$;
+
+-- Whether the running query first mentions `word` directly after `prefix`, a regular expression. An event trigger cannot
+-- see a statement before it runs, and a query may have several.
+CREATE OR REPLACE FUNCTION pillion_dev_introduces(prefix text, word text) RETURNS boolean LANGUAGE sql AS $$
+    SELECT cardinality(parts) > 1 AND parts[1] ~* (prefix || '"?$')
+    FROM regexp_split_to_array(regexp_replace(current_query(), '--[^\n]*|/\*([^*]|\*+[^*/])*\*+/', ' ', 'g'),
+        '\m' || regexp_replace(word, '\W', '\\\&', 'g') || '\M(?!"?\.)', 'i') parts
+$$;
+
+-- Removes what the developer's statement is about to create. pillion_dev_keep_publications completes the publications.
+CREATE OR REPLACE FUNCTION pillion_dev_give_way(tag text, default_schema name) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = information_schema SET application_name = pillion AS $$
+DECLARE
+    it record;
+BEGIN
+    IF tag = 'CREATE TABLE' THEN
+        PERFORM pillion_dev_remove(ARRAY[relation]) FROM pillion_dev_provided WHERE pillion_dev_introduces(
+            format('create\s+table\s+("?%s"?\.)%s', regexp_replace(nspname, '\W', '\\\&', 'g'),
+                CASE WHEN nspname = default_schema THEN '?' END), relname);
+        RETURN;
+    END IF;
+    FOR it IN SELECT oid, pubname FROM pg_publication
+        WHERE pubname IN (SELECT publication FROM pillion_dev_watched) AND strpos(lower(current_query()), lower(pubname)) > 0
+    LOOP
+        IF tag = 'CREATE PUBLICATION' AND current_query() ~* ('create\s+publication\s+"?' || regexp_replace(it.pubname, '\W', '\\\&', 'g') || '\M') THEN
+            EXECUTE format('DROP PUBLICATION %I', it.pubname);
+        ELSIF tag = 'ALTER PUBLICATION' THEN
+            EXECUTE (SELECT concat(string_agg(format('ALTER PUBLICATION %I DROP TABLE ONLY %s', it.pubname, prrelid::regclass), ';'))
+                FROM pg_publication_rel JOIN pg_class c ON c.oid = prrelid
+                WHERE prpubid = it.oid AND prrelid IN (SELECT relation FROM pillion_dev_outboxes)
+                    AND current_query() ~* ('\madd\s+table[^;]*\m' || regexp_replace(relname, '\W', '\\\&', 'g') || '\M'));
+        END IF;
+    END LOOP;
+END $$;
+
+-- It keeps the developer's search_path, which decides where their table is created.
+CREATE OR REPLACE FUNCTION pillion_dev_before() RETURNS event_trigger LANGUAGE plpgsql AS $$
+BEGIN
+    IF current_setting('application_name') <> 'pillion' THEN
+        PERFORM information_schema.pillion_dev_give_way(TG_TAG, current_schema());
+    END IF;
+END $$;
+
+DO $$ BEGIN
+    IF NOT EXISTS (SELECT FROM pg_event_trigger WHERE evtname = 'pillion_dev_before') THEN
+        CREATE EVENT TRIGGER pillion_dev_before ON ddl_command_start
+            WHEN TAG IN ('CREATE TABLE', 'CREATE PUBLICATION', 'ALTER PUBLICATION') EXECUTE FUNCTION pillion_dev_before();
+        ALTER EVENT TRIGGER pillion_dev_before ENABLE ALWAYS;
+        ALTER EXTENSION plpgsql ADD EVENT TRIGGER pillion_dev_before;
+        -- Alembic and Prisma compare the database with the models before they change anything, so no trigger can notice
+        -- them. Each calls one of these functions first. The replacements below call the originals.
+        ALTER FUNCTION pg_catalog.pg_table_is_visible RENAME TO pillion_dev_table_is_visible;
+        ALTER FUNCTION pg_catalog.version RENAME TO pillion_dev_version;
+    END IF;
+END $$;
+
+-- SQLAlchemy's list of tables omits the provided ones once Alembic has created its own table, which it does first.
+CREATE OR REPLACE FUNCTION pg_catalog.pg_table_is_visible(oid) RETURNS boolean
+LANGUAGE plpgsql STABLE STRICT PARALLEL SAFE AS $$
+BEGIN
+    IF $1 >= 16384 AND strpos(current_query(), 'pg_catalog.pg_class.relpersistence') > 0 THEN
+        IF to_regclass('alembic_version') IS NOT NULL AND $1 IN (SELECT relation FROM information_schema.pillion_dev_provided) THEN
+            RETURN false;
+        END IF;
+    END IF;
+    RETURN pg_catalog.pillion_dev_table_is_visible($1);
+END $$;
+GRANT SELECT ON pillion_dev_provided TO PUBLIC;
+
+-- Prisma refuses a schema with any table that its migrations have not created, and nothing can hide one from it. This is
+-- the first query of its schema engine.
+CREATE OR REPLACE FUNCTION pg_catalog.version() RETURNS text
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = information_schema AS $$
+BEGIN
+    IF current_query() LIKE 'SELECT EXISTS(SELECT 1 FROM pg_namespace WHERE nspname = $1), version(),%' THEN
+        INSERT INTO pillion_dev_claimed SELECT name, true FROM pillion_dev_provided WHERE nspname = 'public'
+        ON CONFLICT (name) DO UPDATE SET is_created = true;
+        PERFORM pillion_dev_remove(ARRAY(SELECT relation FROM pillion_dev_provided WHERE nspname = 'public'));
+    END IF;
+    RETURN pillion_dev_version();
+END $$;
