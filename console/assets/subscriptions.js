@@ -6,12 +6,13 @@ import { count, duration, several } from "./format.js";
 import { fetchJson, post, refresh } from "./server.js";
 
 const kinds = { delivering: "good", starting: "warn", full: "warn", degraded: "warn", waiting: "bad", paused: "bad" };
+const stateText = ({ state }) => (state === "paused" ? "failed, retrying" : state);
 const age = (ms) => (ms == null ? "–" : duration(ms / 1000));
 
 export function subscriptionTable() {
   return new Table([
     { title: "Subscription", node: (one) => link(one.name, "subscription", one.name) },
-    { title: "State", update: (cell, one) => setChildren(cell, [tag(one.state, kinds[one.state])]) },
+    { title: "State", class: "words", update: (cell, one) => setChildren(cell, [tag(stateText(one), kinds[one.state])]) },
     { title: "Delivered", class: "number optional", text: (one) => count(one.delivered) },
     { title: "Pending", class: "number", text: (one) => count(one.pending) },
     { title: "Failing", class: "number", text: (one) => count(one.failing) },
@@ -50,7 +51,7 @@ export function subscription(name, { allowWrites }) {
       !seen.failingEvents && "Seeing the events requires the Alter permission on the cluster.",
     ];
     setChildren(problems, [...notices(seen.problems), ...notes.filter(Boolean).map((note) => h("p", { class: "notice" }, note))]);
-    tiles.set("State", seen.state, "", kinds[seen.state]);
+    tiles.set("State", stateText(seen), "", kinds[seen.state]);
     tiles.set("Delivered", count(seen.delivered), `${several(seen.duplicates, "duplicate")} skipped`);
     tiles.set("Pending", count(seen.pending), `limit ${count(seen.pendingMax)}`);
     tiles.set("Failing", count(seen.failing), "", seen.failing ? "bad" : "");

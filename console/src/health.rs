@@ -5,7 +5,7 @@
 //! service may write events, which it may while the broker is away: the slot keeps them. The connectors of a replica set's
 //! follower are on standby too, but the slot may not exist yet, which `?part=outbox` waits for.
 //!
-//! `?allow=paused` combines with any of these and accepts a paused connector (`on.failure=pause`) whose slot exists. A
+//! `?allow=paused` combines with any of these and accepts a failed connector (`on.failure=pause`) whose slot exists. A
 //! connector that an operator has paused is ready if its slot exists, or the pause would take the service out of rotation.
 //!
 //! Subscriptions count only in a process that has nothing else: one service's database must not take a broker or a
@@ -154,7 +154,7 @@ fn of_connector(
     if let Some(pause) = connector.status.pause() {
         let is_allowed = allow == Some(Allow::Paused) && keeps_events;
         return (!is_allowed)
-            .then(|| Reason { part: name, reason: format!("it is paused: {}", redact::text(&pause.reason)) });
+            .then(|| Reason { part: name, reason: format!("it has failed: {}", redact::text(&pause.reason)) });
     }
     let state = match seen.state {
         ConnectorState::Standby if is_member && part == Some(Part::Outbox) && !keeps_events => {
@@ -185,7 +185,10 @@ fn of_subscription(subscription: &WatchedSubscription, allow: Option<Allow>) -> 
         SubscriptionState::Starting | SubscriptionState::Waiting => false,
     };
     let cause = snapshot.error.map(|error| format!(": {}", redact::text(&error))).unwrap_or_default();
-    let reason = format!("it is {}{cause}", snapshot.state.name());
+    let reason = match snapshot.state {
+        SubscriptionState::Paused => format!("it has failed{cause}"),
+        state => format!("it is {}{cause}", state.name()),
+    };
     (!is_ready).then(|| Reason { part: format!("subscription {}", subscription.config.name), reason })
 }
 

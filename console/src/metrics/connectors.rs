@@ -86,7 +86,7 @@ fn failures(exposition: &mut Exposition, connectors: &[WatchedConnector]) {
     each(
         Kind::Counter,
         "pillion_connector_failures_total",
-        "Fatal errors that paused the connector, including failed retries.",
+        "Fatal errors of the connector, including failed retries.",
         Status::failures,
     );
     each(

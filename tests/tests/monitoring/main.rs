@@ -82,7 +82,7 @@ async fn a_paused_subscription_affects_readiness_only_in_a_process_without_other
 
     let alone = pillion.cli("cdc").set(settings).spawn()?;
     let console = logged_address(&alone, "console on ").await?;
-    assert_eq!(until_shown(&console, "/readyz", "it is paused").await?.status, 503);
+    assert_eq!(until_shown(&console, "/readyz", "it has failed").await?.status, 503);
     assert_eq!(http::get(&console, "/healthz").await?.status, 200);
     until_shown(&console, "/readyz?allow=paused", r#""ready":true"#).await?;
     Pillion::new("subscription init billing --apply").set(&settings[..2]).succeed().await?;
