@@ -13,17 +13,17 @@ const PAGE = 100;
 const kinds = { Stable: "good", Empty: "", Dead: "bad" };
 
 // A subscription's group never has members.
-export const isAbandoned = ({ name, members, lag }) => members === 0 && lag > 0 && !name.startsWith("pillion-subscription-");
+export const isAbandoned = ({ name, members, lag, uncommitted = 0 }) => members === 0 && lag + uncommitted > 0 && !name.startsWith("pillion-subscription-");
 
 export const stateColumn = { title: "State", update: (cell, group) => {
   setChildren(cell, [isAbandoned(group) ? tag("No members", "warn") : tag(group.state, kinds[group.state] ?? "warn")]);
 } };
 
 // The link opens a list, because the offset itself may be a transaction marker, or have been deleted.
-function nextRecord({ topic, partition, committed, startOffset, lag }) {
-  const offset = committed ?? startOffset;
-  if (!(lag > 0)) return h("span", {}, count(offset));
-  return h("a", { href: `${href("topic", topic, "messages")}?partition=${partition}&from=offset&offset=${offset}`, title: "Show the first record that the group has not finished" }, `${count(offset)} →`);
+function nextRecord({ topic, partition, committed, startOffset, start, lag }) {
+  const offset = committed ?? startOffset ?? start;
+  if (!(lag > 0) && start == null) return h("span", {}, count(offset));
+  return h("a", { href: `${href("topic", topic, "messages")}?partition=${partition}&from=offset&offset=${offset}`, title: "Show the first record that the group has not finished" }, `${start == null ? count(offset) : "none"} →`);
 }
 
 export function groups(query) {
@@ -108,8 +108,9 @@ export function group(name, settings) {
     for (const member of seen.members) {
       for (const partition of member.assigned) readers.set(partition, [...(readers.get(partition) ?? []), member.clientId]);
     }
-    const rows = seen.topics.flatMap((topic) => topic.partitions.map((one) =>
-      ({ ...one, topic: topic.name, readers: readers.get(`${topic.name}-${one.partition}`) ?? [] })));
+    const stored = seen.topics.flatMap((topic) => topic.partitions.map((one) => ({ ...one, topic: topic.name })));
+    const rows = [...stored, ...seen.uncommitted].map((one) => ({ ...one, readers: readers.get(`${one.topic}-${one.partition}`) ?? [] }));
+    const uncommitted = seen.uncommitted.reduce((sum, one) => sum + one.end - one.start, 0);
     const lag = rows.reduce((sum, one) => sum + (one.lag ?? 0), 0);
     own.push([Date.now(), lag]);
     if (own.length > 1_000) own.shift();
@@ -123,9 +124,9 @@ export function group(name, settings) {
     tiles.set("State", seen.state, [`${seen.type} group`, seen.protocol].filter(Boolean).join(", "), kinds[seen.state] ?? "");
     tiles.set("Members", count(seen.memberCount), seen.epoch === null ? "" : `epoch ${seen.epoch}, assignment epoch ${seen.assignmentEpoch}`);
     tiles.set("Topics", count(seen.topics.length));
-    tiles.set("Lag", count(lag), "offsets, all partitions");
-    warning.hidden = !isAbandoned({ name, members: seen.memberCount, lag });
-    setText(warning, `This group has a backlog of ${several(lag, "offset")} and no members. Start its consumers, or delete the group if it is no longer used.`);
+    tiles.set("Lag", count(lag), uncommitted ? `and ${count(uncommitted)} in partitions without a commit` : "offsets, all partitions");
+    warning.hidden = !isAbandoned({ name, members: seen.memberCount, lag, uncommitted });
+    setText(warning, `This group has a backlog of ${several(lag + uncommitted, "offset")} and no members. Start its consumers, or delete the group if it is no longer used.`);
     if (seen.type === "share") await share.update();
   }
   return { title: name, element, update, every: 3_000 };

@@ -13,6 +13,7 @@ use serde::{Serialize, Serializer};
 use tokio::time::MissedTickBehavior;
 use tokio_util::sync::CancellationToken;
 
+use crate::backlog::uncommitted_total;
 use crate::process;
 use crate::watched::Watched;
 
@@ -63,15 +64,18 @@ pub(crate) struct GroupLag {
     state: &'static str,
     members: usize,
     lag: u64,
+    uncommitted: i64,
 }
 
 /// The first groups by name, up to a number and a size. It may block.
 pub(crate) fn first_groups(broker: &BrokerObserver, count: usize, mut bytes: usize) -> Vec<GroupLag> {
     let mut groups = Vec::new();
-    broker.visit_groups(&|_| true, 0, TOPICS_OF_GROUP, &mut |GroupSnapshot { name, state, members, topics }, _| {
+    broker.visit_groups(&|_| true, 0, TOPICS_OF_GROUP, &mut |group, _| {
+        let uncommitted = uncommitted_total(broker, &group, TOPICS_OF_GROUP);
+        let GroupSnapshot { name, state, members, topics } = group;
         let Some(left) = bytes.checked_sub(GROUP_BYTES + name.len()) else { return ControlFlow::Break(()) };
         bytes = left;
-        groups.push(GroupLag { name, state, members, lag: topics.iter().map(|topic| topic.lag).sum() });
+        groups.push(GroupLag { name, state, members, lag: topics.iter().map(|topic| topic.lag).sum(), uncommitted });
         if groups.len() < count { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     });
     groups

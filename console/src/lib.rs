@@ -17,6 +17,7 @@
 
 mod api;
 mod assets;
+mod backlog;
 mod config;
 mod exposition;
 mod guard;

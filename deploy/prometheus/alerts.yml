@@ -118,12 +118,12 @@ groups:
           description: "Its consumers are slower than the producers, or have stopped. Lag is a difference of offsets, which includes the transaction markers between unread records."
       # A consumer that assigns its own partitions is no member, but its lag falls. A subscription has its own alerts.
       - alert: PillionGroupAbandoned
-        expr: pillion_group_lag_records{group!~"pillion-subscription-.+"} > 0 and resets(pillion_group_lag_records[5m]) == 0 and ignoring (topic) pillion_group_members == 0
+        expr: (pillion_group_lag_records + pillion_group_uncommitted_records or pillion_group_lag_records) > 0 and resets(pillion_group_lag_records{group!~"pillion-subscription-.+"}[5m]) == 0 and ignoring (topic) pillion_group_members == 0
         for: 30m
         labels: { severity: warning }
         annotations:
           summary: "Group {{ $labels.group }} has no members and a backlog of {{ $value }} offsets on {{ $labels.topic }}"
-          description: "The backlog has not fallen for 30 minutes. Start the group's consumers, or delete the group if it is no longer used."
+          description: "The backlog, which includes partitions without a committed offset, has not fallen for 30 minutes. Start the group's consumers, or delete the group if it is no longer used."
       - alert: PillionConnectorNotStreaming
         expr: sum by (instance, connector) (pillion_connector_state{state=~"streaming|standby"}) == 0 unless on (instance, connector) pillion_connector_suspended == 1
         for: 2m
@@ -142,7 +142,7 @@ groups:
         expr: pillion_connector_paused == 1
         labels: { severity: critical }
         annotations:
-          summary: "Connector {{ $labels.connector }} on {{ $labels.instance }} has failed and is paused"
+          summary: "Connector {{ $labels.connector }} on {{ $labels.instance }} has failed"
           description: "It publishes nothing, and PostgreSQL retains WAL until a retry succeeds. /readyz and `pillion status` show the error and its fix."
       - alert: PillionConnectorSuspended
         expr: pillion_connector_suspended == 1
@@ -203,7 +203,7 @@ groups:
         for: 2m
         labels: { severity: critical }
         annotations:
-          summary: "Subscription {{ $labels.subscription }} on {{ $labels.instance }} is paused, waiting or degraded"
+          summary: "Subscription {{ $labels.subscription }} on {{ $labels.instance }} has failed, is waiting or is degraded"
           description: "Its events stay in their topics until retention deletes them. The web console and the log give the reason."
       - alert: PillionSubscriptionFull
         expr: avg_over_time(pillion_subscription_state{state="full"}[5m]) > 0.5

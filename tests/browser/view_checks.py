@@ -98,6 +98,10 @@ async def check_a_group_links_to_its_unfinished_records(browser, program, pictur
     async with Pillion(program) as pillion:
         pillion.run("produce", "orders", given="fine\npoison\nlater\n")
         pillion.run("consume", "orders", "--group", "billing", "-n", "1")
+        pillion.run("topic", "create", "spread", "--partitions", "2")
+        pillion.run("produce", "spread", "-p", "0", given="read\n")
+        pillion.run("consume", "spread", "--group", "mailer", "-n", "1")
+        pillion.run("produce", "spread", "-p", "1", given="unread\n")
         fail_a_job(pillion)
         for page in pages(browser, pillion.url, pictures):
             await page.open("group/billing")
@@ -105,6 +109,11 @@ async def check_a_group_links_to_its_unfinished_records(browser, program, pictur
             assert not {"Connectors", "Traces", "Sagas", "Users"} & set(await page.texts("nav a"))
             await page.click("1 →")
             await page.shows("poison", "tbody tr:first-child")
+            await page.open("group/mailer")
+            await page.shows("backlog of 1 offset", ".notice")
+            await page.fits("group-uncommitted")
+            await page.click("none →")
+            await page.shows("unread", "tbody tr:first-child")
             await page.open("group/workers")
             await page.shows("dlq.jobs", ".facts a")
             await page.click("0", "[aria-label='Records in flight'] a")
@@ -161,6 +170,7 @@ async def check_a_failed_connector_and_captured_tables_fit(browser, program, pic
                     await page.shows(text)
                     await page.fits(f"connector-{name}")
                     await page.open("")
+                    assert "paused" not in str(await page.texts("main"))
                     await page.fits(f"overview-{name}")
             await browser.send("Page.navigate", url="about:blank")
         browser.errors[:] = [error for error in browser.errors if "/readyz" not in error]

@@ -1,5 +1,6 @@
 //! Consumer groups and share groups: a list, and one of them with its members and its lag.
 
+use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::time::Duration;
 
@@ -8,14 +9,15 @@ use axum::extract::{Query, State};
 use axum::response::Response;
 use pillion_broker::BrokerObserver;
 use pillion_client::internal::lag::{PartitionLag, add_log_ranges, check_caught_up, stored_offsets};
-use pillion_client::{GroupMember, TopicPartition};
+use pillion_client::{GroupMember, Offset, TopicPartition};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 
 use super::error::ApiError;
 use super::rows::{Rows, respond};
 use super::{Api, Page};
+use crate::backlog::{uncommitted, uncommitted_total};
 use crate::memory::Reservation;
 
 /// Topics of a group that count towards its lag in the list.
@@ -77,6 +79,7 @@ fn own_page(broker: &BrokerObserver, page: &Page, mut rows: Rows) -> Result<(usi
                 "members": group.members,
                 "topics": group.topics.len(),
                 "lag": group.topics.iter().map(|topic| topic.lag).sum::<u64>(),
+                "uncommitted": uncommitted_total(broker, &group, TOPICS_OF_GROUP),
             }))
         });
     Ok((total.ok_or_else(ApiError::stopped)?, rows))
@@ -91,11 +94,18 @@ pub(super) async fn describe(
     let admin = api.cluster.for_leader().await?.admin();
     let mut group = admin.describe_group(&asked.name).await?;
     let (member_count, bytes_max) = (group.members.len(), memory.bytes() / 10);
+    let assigned = group.members.iter().flat_map(|member| &member.assigned);
+    let mut read: BTreeSet<_> = assigned.map(|one| one.topic.to_string()).collect();
     let members = std::mem::take(&mut group.members).into_iter().take(SHOWN_MAX).map(|member| member_json(&member));
     let members = Rows::new(bytes_max).filled(members);
     let stored = stored_offsets(&admin, &asked.name, group.is_share_group()).await?;
     if group.state == "Dead" && !group.is_share_group() && stored.is_empty() {
         return Err(ApiError::missing("the consumer group does not exist"));
+    }
+    let mut uncommitted = Rows::new(bytes_max);
+    if !group.is_share_group() {
+        read.extend(stored.iter().map(|one| one.topic.clone()));
+        let _ = timeout(PROBE_TIME_MAX, add_uncommitted(&api, read, &stored, &mut uncommitted)).await;
     }
     let topics = topics(&api, &memory, stored, group.is_share_group(), bytes_max).await;
     let summary = json!({
@@ -108,7 +118,24 @@ pub(super) async fn describe(
         "protocolType": group.protocol_type,
         "memberCount": member_count,
     });
-    Ok(respond(summary, [("members", members), ("topics", topics)]))
+    Ok(respond(summary, [("members", members), ("topics", topics), ("uncommitted", uncommitted)]))
+}
+
+/// Lists the partitions of `topics` that have records but no committed offset, as when a group fails on the first one.
+async fn add_uncommitted(api: &Api, topics: BTreeSet<String>, stored: &[PartitionLag], rows: &mut Rows) {
+    for topic in topics.into_iter().take(SHOWN_MAX) {
+        let Ok(admin) = api.cluster.for_topic(&topic).await.map(|client| client.admin()) else { continue };
+        let listed =
+            tokio::try_join!(admin.list_offsets(&topic, Offset::Earliest), admin.list_offsets(&topic, Offset::Latest));
+        let Ok((starts, ends)) = listed else { continue };
+        for (start, end) in starts.iter().zip(&ends).filter(|(start, end)| start.offset < end.offset) {
+            let partition = end.partition;
+            if stored.binary_search_by_key(&(&topic, partition), |one| (&one.topic, one.partition)).is_err() {
+                let _ = rows
+                    .push(&json!({ "topic": topic, "partition": partition, "start": start.offset, "end": end.offset }));
+            }
+        }
+    }
 }
 
 fn member_json(member: &GroupMember) -> Value {
@@ -142,7 +169,14 @@ pub(super) async fn of_topic(
             let Some(read) = group.topics.iter().find(|read| read.topic == topic) else {
                 return ControlFlow::Continue(());
             };
-            rows.push(&json!({ "name": group.name, "state": group.state, "members": group.members, "lag": read.lag }))
+            let uncommitted = uncommitted(&broker, &group, TOPICS_OF_GROUP).into_iter().find(|one| *one.0 == topic);
+            rows.push(&json!({
+                "name": group.name,
+                "state": group.state,
+                "members": group.members,
+                "lag": read.lag,
+                "uncommitted": uncommitted.map_or(0, |(_, offsets)| offsets),
+            }))
         });
         total.map(|_| respond(json!({ "unchecked": 0 }), [("groups", rows)]))
     };

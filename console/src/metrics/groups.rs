@@ -1,17 +1,25 @@
 //! Consumer groups and share groups: type, members, and lag by topic.
 
+use std::sync::Arc;
+
 use pillion_broker::{BrokerSnapshot, ShareSnapshot};
 
 use crate::exposition::{Exposition, Kind};
 
-/// Writes the groups' numbers. `types` has an entry for each group.
-pub(super) fn write(exposition: &mut Exposition, seen: &BrokerSnapshot, types: &[&str]) {
+/// The facts about a group that a snapshot lacks.
+pub(super) struct Details {
+    pub(super) group_type: &'static str,
+    pub(super) uncommitted: Vec<(Arc<str>, i64)>,
+}
+
+/// Writes the groups' numbers. `details` has an entry for each group.
+pub(super) fn write(exposition: &mut Exposition, seen: &BrokerSnapshot, details: &[Details]) {
     let mut info = exposition.family(
         Kind::Gauge,
         "pillion_group_info",
         "Always 1. The type label is classic, consumer (KIP-848) or share.",
     );
-    for (group, group_type) in seen.groups.iter().zip(types) {
+    for (group, Details { group_type, .. }) in seen.groups.iter().zip(details) {
         info.series(&[("group", &group.name), ("type", group_type)], 1);
     }
     let mut members =
@@ -29,6 +37,17 @@ pub(super) fn write(exposition: &mut Exposition, seen: &BrokerSnapshot, types: &
     for group in &seen.groups {
         for topic in &group.topics {
             lag.series(&[("group", &group.name), ("topic", &topic.topic)], topic.lag);
+        }
+    }
+    let mut uncommitted = exposition.family(
+        Kind::Gauge,
+        "pillion_group_uncommitted_records",
+        "For a group without members, the offsets in the topic's partitions where it has committed nothing. The lag \
+         omits them.",
+    );
+    for (group, details) in seen.groups.iter().zip(details) {
+        for (topic, offsets) in &details.uncommitted {
+            uncommitted.series(&[("group", &group.name), ("topic", topic)], *offsets);
         }
     }
     exposition.gauge(

@@ -25,6 +25,7 @@ use axum::response::{IntoResponse, Response};
 use pillion_broker::{BrokerObserver, BrokerSnapshot, SnapshotLimits};
 use pillion_trace_context::telemetry::dropped_log_lines;
 
+use crate::backlog::uncommitted;
 use crate::exposition::{Exposition, Kind};
 use crate::history::TOTALS;
 use crate::memory::Reservation;
@@ -59,21 +60,23 @@ async fn respond(memory: &Reservation, scrape: impl FnOnce() -> String + Send + 
 }
 
 /// A snapshot with the first topics and groups whose series fit into `bytes`. Groups may take two fifths. The
-/// groups' types are returned in the same order.
-fn snapshot(broker: &BrokerObserver, bytes: usize) -> Option<(BrokerSnapshot, Vec<&'static str>)> {
+/// groups' details are returned in the same order.
+fn snapshot(broker: &BrokerObserver, bytes: usize) -> Option<(BrokerSnapshot, Vec<groups::Details>)> {
     let mut seen = broker.snapshot(TOTALS)?;
-    let (mut used, mut group_types) = (0, Vec::new());
+    let (mut used, mut details) = (0, Vec::new());
     broker.visit_typed_groups(&|_| true, 0, LIMITS.topics_of_group, &mut |group, _, group_type| {
         // Escaping may double a group's name.
         let series = SERIES_BYTES + 2 * group.name.len();
         let lags: usize = group.topics.iter().map(|topic| series + SERIES_BYTES + 2 * topic.topic.len()).sum();
-        let after = used + 2 * series + group.name.len() + lags;
+        let uncommitted = uncommitted(broker, &group, LIMITS.topics_of_group);
+        let backlogs: usize = uncommitted.iter().map(|(topic, _)| series + SERIES_BYTES + topic.len()).sum();
+        let after = used + 2 * series + group.name.len() + lags + backlogs;
         if after > bytes / 5 * 2 || seen.groups.len() == LIMITS.groups {
             return ControlFlow::Break(());
         }
         used = after;
         seen.groups.push(group);
-        group_types.push(group_type);
+        details.push(groups::Details { group_type, uncommitted });
         ControlFlow::Continue(())
     })?;
     broker.visit_topics(&|_| true, 0, &mut |topic| {
@@ -84,7 +87,7 @@ fn snapshot(broker: &BrokerObserver, bytes: usize) -> Option<(BrokerSnapshot, Ve
         seen.topics.push(topic);
         ControlFlow::Continue(())
     })?;
-    Some((seen, group_types))
+    Some((seen, details))
 }
 
 fn scrape(watched: &Watched, bytes: usize) -> String {
@@ -105,10 +108,10 @@ fn scrape(watched: &Watched, bytes: usize) -> String {
         dropped_log_lines(),
     );
     let bytes = bytes - captured_tables::write(&mut exposition, watched, bytes / 3);
-    if let Some((seen, group_types)) = watched.broker().and_then(|broker| snapshot(&broker, bytes)) {
+    if let Some((seen, details)) = watched.broker().and_then(|broker| snapshot(&broker, bytes)) {
         broker::write(&mut exposition, &seen);
         topics::write(&mut exposition, &seen);
-        groups::write(&mut exposition, &seen, &group_types);
+        groups::write(&mut exposition, &seen, &details);
     }
     if let Some(broker) = watched.broker() {
         broker::write_damage(&mut exposition, &broker);

@@ -87,7 +87,8 @@ async fn a_topic_lists_only_its_own_groups_and_shows_event_types() {
         scene.produce("orders", "key", b"{}", headers).await;
     }
     let groups = scene.get("/api/topic/groups?name=orders").await.json();
-    assert_eq!(groups["groups"], json!([{ "name": "billing", "state": "Empty", "members": 0, "lag": 4 }]));
+    let expected = json!([{ "name": "billing", "state": "Empty", "members": 0, "lag": 4, "uncommitted": 0 }]);
+    assert_eq!(groups["groups"], expected);
     let found = scene.get("/api/messages?topic=orders").await.json();
     let types: Value = found["records"].as_array().unwrap().iter().map(|record| record["eventType"].clone()).collect();
     assert_eq!(types, json!(["Placed", "Paid", "Sent", null]));
