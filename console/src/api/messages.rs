@@ -159,8 +159,8 @@ fn find(
     let mut batches = response.iter().flat_map(|fetched| &fetched.batches);
     let batch = batches.find(|batch| BatchHeader::parse(batch).is_ok_and(has_offset)).ok_or_else(no_record)?;
     let mut found = None;
-    let walked = scanner.walk(batch, offset, response_bytes(response, scanner.memory), |record, preview| {
-        found = preview.map(|preview| (*record, preview));
+    let walked = scanner.walk(batch, offset, response_bytes(response, scanner.memory), |record, preview, _| {
+        found = Some((*record, preview));
         ControlFlow::Break(())
     })?;
     match (found, walked) {

@@ -123,15 +123,25 @@ impl Preview {
         self.key.as_ref()?.avro.as_ref()?.as_ref().err()
     }
 
+    pub(super) fn is_key_null(&self) -> bool {
+        self.key.is_none()
+    }
+
+    /// The whole key, if its bytes are text.
+    pub(super) fn key_text(&self) -> Option<&str> {
+        text(self.key.as_ref()?.whole()?, false)
+    }
+
     /// The key as a person types it. A binary one is in hexadecimal.
     pub(super) fn plain_key(&self) -> Option<Cow<'_, str>> {
         let key = self.key.as_ref()?;
         key.whole_text().map(plain_key).or_else(|| Some(format!("0x{}", hex(key.whole()?)).into()))
     }
 
-    /// A number also matches the bytes of Kafka's `IntegerSerializer` and `LongSerializer`.
+    /// A number also matches the bytes of Kafka's `IntegerSerializer` and `LongSerializer`, even if those happen to be
+    /// text.
     pub(super) fn has_key(&self, plain: &str) -> bool {
-        let number = self.key.as_ref().filter(|key| key.whole_text().is_none()).and_then(|key| {
+        let number = self.key.as_ref().filter(|key| !matches!(key.avro, Some(Ok(_)))).and_then(|key| {
             let long = key.whole()?.try_into().map(i64::from_be_bytes).ok();
             long.or(key.whole()?.try_into().map(|bytes| i32::from_be_bytes(bytes).into()).ok())
         });

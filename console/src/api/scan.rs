@@ -51,7 +51,7 @@ pub(super) struct Scanner {
 }
 
 impl Scanner {
-    /// Visits the records of a batch from offset `from` on, with a preview of those that match. `used` is the memory
+    /// Visits the records of a batch from offset `from` on, with a preview and whether it matches. `used` is the memory
     /// that the response and the results may take. It blocks.
     ///
     /// # Errors
@@ -61,7 +61,7 @@ impl Scanner {
         batch: &Bytes,
         from: i64,
         used: usize,
-        mut visit: impl FnMut(&RecordSummary, Option<Preview>) -> ControlFlow<()>,
+        mut visit: impl FnMut(&RecordSummary, Preview, bool) -> ControlFlow<()>,
     ) -> Result<Walked, ApiError> {
         let corrupt = |error: &dyn std::error::Error| {
             let reason = with_causes(error);
@@ -85,7 +85,7 @@ impl Scanner {
                 if record.offset >= from {
                     offset = record.offset.saturating_add(1);
                     let is_match = is_match && self.filter.confirm(&mut preview, &mut self.decoder);
-                    if visit(&record, is_match.then_some(preview)).is_break() {
+                    if visit(&record, preview, is_match).is_break() {
                         break;
                     }
                 }

@@ -241,13 +241,13 @@ impl Search {
             let (range, results) = (&mut self.ranges[index], &mut self.results);
             // The results grow while the codec holds its memory.
             let used = held + results.bytes_max.min(results.bytes + results.limit * 2 * self.scanner.field_bytes_max);
-            let walked = self.scanner.walk(batch, range.position, used, |record, preview| {
+            let walked = self.scanner.walk(batch, range.position, used, |record, preview, is_match| {
                 if record.offset >= range.window.end {
                     range.advance_to(record.offset);
                     return ControlFlow::Break(());
                 }
                 let key = (record.timestamp, range.partition, record.offset);
-                if let Some(preview) = preview {
+                if is_match {
                     results.add(key, record, preview)?;
                 }
                 (results.scanned, results.scanned_bytes) = (results.scanned + 1, results.scanned_bytes + record.size);

@@ -1,8 +1,9 @@
-//! A timeline shows only committed records, and only what its user may see.
+//! A timeline shows only committed records and only what its user may see, and skips only partitions without the key.
 
 use pillion_client::AclOperation::{Describe, Read};
 use pillion_client::AclResourceType::{Group, Topic};
-use pillion_client::{Acl, ProducerConfig, ProducerRecord, TransactionalConfig};
+use pillion_client::{Acl, Header, ProducerConfig, ProducerRecord, TransactionalConfig, murmur2};
+use serde_json::Value;
 
 use crate::scene::Scene;
 use crate::secured::{Secured, literal, send_as};
@@ -46,4 +47,95 @@ async fn a_timeline_reports_an_open_transaction_and_skips_an_aborted_one() {
     let found = scene.eventually("/api/timeline?q=42", |answer| answer.json()["completeTopics"] == 1).await.json();
     assert!(found["events"][0]["summary"] == "placed" && found["events"][1].is_null(), "{found}");
     scene.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_keys_partition_is_searched_if_one_partitioner_explains_every_key() {
+    let scene = Scene::new(&[]).await;
+    let framed = |key| format!(r#"{{"schema":{{"type":"struct"}},"payload":{{"id":{key}}}}}"#);
+    fill(&scene, "java", (0..4_000).map(|key| key.to_string()).map(|key| (java(&key, 4), key))).await;
+    fill(&scene, "librdkafka", (0..4_000).map(|key| key.to_string()).map(|key| (librdkafka(&key), key))).await;
+    fill(&scene, "table", (0..4_000).map(framed).map(|key| (java(&key, 4), key))).await;
+    // The first match, which proves that the term is a key, is in the first topic's first response.
+    fill(&scene, "a", [(0, "2000".to_owned())].into_iter()).await;
+
+    let found = scene.get("/api/timeline?q=2000").await.json();
+    let partitions = [java("2000", 4), librdkafka("2000"), java(&framed(2000), 4)];
+    let listed = format!("java-{}, librdkafka-{}, table-{}.", partitions[0], partitions[1], partitions[2]);
+    assert!(found["notes"][0].as_str().unwrap().ends_with(&listed), "{found}");
+    assert!(count(&found) == 4 && found["completeTopics"] == 1 && found["timedOut"] == false, "{found}");
+    assert!(found["scanned"].as_u64().unwrap() < 9_000, "{found}");
+
+    // An id can be in any partition.
+    let found = scene.get("/api/timeline?q=event-2000").await.json();
+    assert!(count(&found) == 3 && found["completeTopics"] == 4, "{found}");
+    scene.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_partition_is_skipped_if_a_key_may_be_elsewhere() {
+    let scene = Scene::new(&[]).await;
+    // The key's partition is one that was added, so it has no record from before.
+    let is_moved =
+        |key: &String| java(key, 4) >= 2 && ![librdkafka(key), java(&quoted(key), 4)].contains(&java(key, 4));
+    let moved = (2_000..).map(|key| key.to_string()).find(is_moved).unwrap();
+    type Place = fn(usize, String) -> (i32, String);
+    let histories: [(&str, Place); 3] = [
+        ("grown", |number, key| (java(&key, if number < 3_000 { 2 } else { 4 }), key)),
+        ("other-client", |number, key| (if number / 100 == 20 { librdkafka(&key) } else { java(&key, 4) }, key)),
+        ("other-format", |number, key| {
+            let key = if number / 100 == 20 { quoted(&key) } else { key };
+            (java(&key, 4), key)
+        }),
+    ];
+    for (topic, place) in histories {
+        let records = (0..6_000).map(|number| place(number, number.to_string()));
+        fill(&scene, topic, records.chain([(java(&moved, 4), moved.clone())])).await;
+    }
+    let found = scene.get(&format!("/api/timeline?q={moved}")).await.json();
+    assert!(count(&found) == 6 && found["completeTopics"] == 3, "{found}");
+    scene.stop().await;
+}
+
+#[tokio::test]
+async fn a_binary_integer_is_found_even_if_its_bytes_are_text() {
+    let scene = Scene::new(&[]).await;
+    scene.topic("orders", 1, &[]).await;
+    scene.produce("orders", "ABCD", b"placed", &[]).await;
+    assert_eq!(count(&scene.get(&format!("/api/timeline?q={}", i32::from_be_bytes(*b"ABCD"))).await.json()), 1);
+    scene.stop().await;
+}
+
+/// Creates a topic of four partitions, and produces each key to its partition, with the id `event-NUMBER`.
+async fn fill(scene: &Scene, topic: &str, records: impl Iterator<Item = (i32, String)>) {
+    scene.topic(topic, 4, &[]).await;
+    let producer = scene.client.producer(ProducerConfig::default());
+    let mut deliveries = Vec::new();
+    for (number, (partition, key)) in records.enumerate() {
+        let headers = vec![Header { key: "id".into(), value: Some(format!("event-{number}").into()) }];
+        let (topic, partition, key) = (topic.into(), Some(partition), Some(key.into()));
+        let record = ProducerRecord { topic, partition, key, headers, ..ProducerRecord::default() };
+        deliveries.push(producer.send(record).await.unwrap());
+    }
+    for delivery in deliveries {
+        delivery.await.unwrap();
+    }
+}
+
+fn count(timeline: &Value) -> usize {
+    timeline["events"].as_array().unwrap().len()
+}
+
+fn quoted(key: &str) -> String {
+    format!("\"{key}\"")
+}
+
+fn java(key: &str, partitions: i32) -> i32 {
+    (murmur2(key.as_bytes()) & i32::MAX) % partitions
+}
+
+fn librdkafka(key: &str) -> i32 {
+    let mut crc = flate2::Crc::new();
+    crc.update(key.as_bytes());
+    (crc.sum() % 4).cast_signed()
 }

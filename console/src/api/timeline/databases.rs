@@ -37,6 +37,8 @@ pub(super) async fn add(lookup: &Lookup, topics: &[TopicListing], timeline: &mut
             let source = format!("the outbox in {}", config.postgres);
             let rows = reader.read(&source, outbox_rows(config, term, &ids)).await;
             reader.add(&source, rows.into_iter().flatten().map(|row| event("outbox", row)).collect());
+        } else {
+            reader.timeline.note("The outbox was not checked for unpublished rows, because some records are left out.");
         }
     }
 }

@@ -5,6 +5,8 @@
 mod databases;
 mod event;
 mod groups;
+mod partition;
+mod placement;
 mod topics;
 
 use std::sync::Arc;
@@ -39,7 +41,7 @@ const NOTES_MAX: usize = 20;
 pub struct Lookup {
     /// A key, an event id or a trace id.
     pub term: String,
-    /// The topics to search; if empty, all but the internal ones.
+    /// The topics to search; if empty, all but the internal ones. No partition of a named topic is skipped.
     pub topics: Vec<String>,
     /// The time for reading records.
     pub search_time: Duration,
@@ -161,7 +163,8 @@ impl Timeline {
 async fn add_letter_states(client: &Client, timeline: &mut Timeline) {
     let letters = timeline.events.iter().filter(|event| event.letter.is_some());
     for topic in letters.map(|event| event.source.clone()).collect::<std::collections::BTreeSet<_>>() {
-        match States::read(client, &topic).await {
+        let wanted: Vec<_> = timeline.events.iter().filter_map(|event| event.letter).collect();
+        match States::read(client, &topic, wanted).await {
             Ok(states) => {
                 for event in timeline.events.iter_mut().filter(|event| event.source == topic) {
                     event.state = event.letter.map(|id| states.get(id).name());

@@ -1,18 +1,21 @@
 //! Searches all topics from their newest records backwards. They take turns, so a huge one cannot starve the others.
 //!
-//! No partition is skipped, because nothing proves where a key is: clients hash differently, and partitions are added.
-//! The likely partitions only get more turns.
+//! The key's partition gets more turns than the others. Those are skipped while a single partitioner explains every key
+//! at both ends of all partitions, and in all of the key's partition.
 
 use std::collections::VecDeque;
-use std::ops::{ControlFlow, Range};
+use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use pillion_client::batches::{BatchReader, PartitionBatches};
-use pillion_client::{Client, Offset, TopicListing, murmur2};
+use pillion_client::{Client, ListedOffset, Offset, TopicListing};
 use tokio::task::JoinSet;
 use tokio::time::{timeout, timeout_at};
 
+use super::partition::Partition;
+use super::placement::Placement;
 use super::{Event, Lookup, Timeline};
+use crate::api::change::plain_key;
 use crate::api::decoder::Decoder;
 use crate::api::error::ApiError;
 use crate::api::filter::{Filter, Subject};
@@ -20,10 +23,7 @@ use crate::api::payload::IN_LIST;
 use crate::api::scan::{Scanner, Walked, response_bytes, response_bytes_max};
 use crate::memory::Reservation;
 
-/// The offsets in a partition's first window, and in its largest.
-const WINDOW_MIN: i64 = 1_000;
-const WINDOW_MAX: i64 = 32_000;
-/// A likely partition gets this many turns for one of another.
+/// The key's partition gets at least this many turns for one of another.
 const PREFERENCE: usize = 8;
 const PARTITIONS_PER_TURN: usize = 4;
 const TOPICS_LISTED_AT_ONCE: usize = 32;
@@ -49,43 +49,50 @@ pub(super) async fn search(
     };
     let mut topics: Vec<_> =
         listed.iter().map(|topic| Topic { name: topic.name.clone(), ..Topic::default() }).collect();
-    let _ = timeout((lookup.search_time / 3).min(TURN_TIME_MAX), list_all(&mut topics, client, &lookup.term)).await;
-    let limit = lookup.limit.min(memory.bytes() / 4 / EVENT_BYTES);
-    let search = Search { scanner, topics, limit, kept: 0, omitted: 0, scanned: 0 };
+    let _ = timeout((lookup.search_time / 3).min(TURN_TIME_MAX), list_all(&mut topics, client)).await;
+    let (key, limit) = (plain_key(&lookup.term).into_owned(), lookup.limit.min(memory.bytes() / 4 / EVENT_BYTES));
+    let may_skip = lookup.topics.is_empty();
+    let search = Search { scanner, topics, key, is_key: None, may_skip, limit, kept: 0, omitted: 0, scanned: 0 };
     let failed = || vec!["The search was cancelled.".to_owned()];
-    let Some(mut search) = search.run((0..listed.len()).collect(), lookup, client, memory).await else {
-        return failed();
-    };
+    let Some(mut search) = search.run((0..listed.len()).collect(), client, memory).await else { return failed() };
     timeline.scanned = search.scanned;
+    timeline.timed_out = search.topics.iter().any(|topic| !topic.is_done());
+    let mut gaps: Vec<_> = search.topics.iter().map(Topic::gap).collect();
+    let narrowed: Vec<_> = search.topics.iter().map(|topic| topic.narrowed_to(&search.key)).collect();
 
     // A share group's dead letter may have only its record's position, which is known now.
     let origins: Vec<_> = search.topics.iter().flat_map(|topic| &topic.events).filter_map(Event::position).collect();
     let again: VecDeque<_> =
         (0..listed.len()).filter(|index| search.topics[*index].has_letters && !origins.is_empty()).collect();
-    let mut gaps: Vec<_> = search.topics.iter().map(Topic::gap).collect();
     again.iter().for_each(|index| search.topics[*index].partitions = None);
+    search.is_key = Some(false);
     search.scanner.filter = Filter::default().about(Subject::letters_of(origins));
     search.scanner.deadline = Instant::now() + lookup.search_time / 2;
-    let Some(search) = search.run(again, lookup, client, memory).await else { return failed() };
+    let Some(search) = search.run(again, client, memory).await else { return failed() };
     gaps.iter_mut().zip(&search.topics).for_each(|(gap, topic)| *gap = gap.take().or_else(|| topic.gap()));
 
     timeline.omitted = search.omitted;
-    timeline.timed_out = search.topics.iter().any(|topic| !topic.is_done());
-    timeline.complete_topics = gaps.iter().filter(|gap| gap.is_none()).count();
+    timeline.timed_out |= search.topics.iter().any(|topic| !topic.is_done());
+    timeline.complete_topics = gaps.iter().zip(&narrowed).filter(|both| matches!(both, (None, None))).count();
     timeline.events = search.topics.into_iter().flat_map(|topic| topic.events).collect();
-    gaps.into_iter().flatten().collect()
+    let narrowed = narrowed.into_iter().flatten().collect::<Vec<_>>().join(", ");
+    let note = format!(
+        "Where keys are placed by hash, only the key's partition was searched completely (`pillion timeline --topic` \
+         searches all): {narrowed}."
+    );
+    (!narrowed.is_empty()).then_some(note).into_iter().chain(gaps.into_iter().flatten()).collect()
 }
 
 /// Lists offsets concurrently, so that topics share round trips and metadata refreshes. A topic that is left out or fails
 /// is listed in its first turn.
-async fn list_all(topics: &mut [Topic], client: &Client, term: &str) {
+async fn list_all(topics: &mut [Topic], client: &Client) {
     for chunk in topics.chunks_mut(TOPICS_LISTED_AT_ONCE) {
         let mut tasks = JoinSet::new();
         for (index, topic) in chunk.iter().enumerate() {
             let mut topic = Topic { name: topic.name.clone(), ..Topic::default() };
-            let (client, term) = (client.clone(), term.to_owned());
+            let client = client.clone();
             tasks.spawn(async move {
-                topic.partitions = topic.list_partitions(&client, &term).await.ok();
+                topic.partitions = topic.list_partitions(&client).await.ok();
                 (index, topic)
             });
         }
@@ -98,6 +105,11 @@ async fn list_all(topics: &mut [Topic], client: &Client, term: &str) {
 struct Search {
     scanner: Scanner,
     topics: Vec<Topic>,
+    /// The term as a plain key.
+    key: String,
+    /// Whether every match has that key, rather than only an id, which can be in any partition; `None` without a match.
+    is_key: Option<bool>,
+    may_skip: bool,
     limit: usize,
     kept: usize,
     omitted: u64,
@@ -109,6 +121,7 @@ struct Topic {
     name: String,
     /// `None` until its offsets are listed.
     partitions: Option<Vec<Partition>>,
+    placement: Placement,
     /// In order of time.
     events: VecDeque<Event>,
     has_letters: bool,
@@ -117,28 +130,12 @@ struct Topic {
     error: Option<String>,
 }
 
-struct Partition {
-    index: i32,
-    log: Range<i64>,
-    /// The offsets that are being read. All later ones have been searched.
-    window: Range<i64>,
-    position: i64,
-    is_likely: bool,
-    /// The weighted number of its turns.
-    cost: usize,
-}
-
 impl Search {
-    async fn run(
-        mut self,
-        mut queue: VecDeque<usize>,
-        lookup: &Lookup,
-        client: &Client,
-        memory: &Reservation,
-    ) -> Option<Self> {
+    async fn run(mut self, mut queue: VecDeque<usize>, client: &Client, memory: &Reservation) -> Option<Self> {
         let (reader, deadline) = (client.batch_reader(response_bytes_max(memory.bytes())), self.scanner.deadline);
         while let Some(index) = queue.pop_front().filter(|_| Instant::now() < deadline) {
-            let fetch = self.topics[index].fetch(client, &reader, &lookup.term);
+            let key = (self.is_key != Some(false)).then_some(&*self.key);
+            let fetch = self.topics[index].fetch(client, &reader, key);
             let outcome = match timeout_at(deadline.min(Instant::now() + TURN_TIME_MAX).into(), fetch).await {
                 Ok(Ok(response)) => {
                     let outcome;
@@ -168,6 +165,7 @@ impl Search {
         let (topic, seen) = (&mut self.topics[index], self.scanner.filter.take_seen());
         topic.partitions = Some(partitions);
         topic.has_letters |= seen.has_letters;
+        topic.narrow((self.may_skip && self.is_key == Some(true)).then_some(&self.key));
         if let Some(reason) = seen.undecoded_key {
             topic.skipped = Some(format!("Avro keys were not compared: {reason}"));
         }
@@ -185,15 +183,19 @@ impl Search {
         // Nothing is left before the end if the log was truncated meanwhile.
         let mut next = if partition.position >= fetched.stable_offset { i64::MAX } else { fetched.next_offset };
         for batch in &fetched.batches {
-            let walked = self.scanner.walk(batch, partition.position, used, |record, preview| {
+            let walked = self.scanner.walk(batch, partition.position, used, |record, preview, is_match| {
                 partition.position = record.offset.saturating_add(1);
                 if record.offset >= partition.window.end {
                     return ControlFlow::Break(());
                 }
                 self.scanned += 1;
-                if let Some(preview) = preview {
-                    partition.is_likely = true;
-                    let topic = &mut self.topics[index];
+                let topic = &mut self.topics[index];
+                if let Some(hash) = topic.placement.observe(partition.index, &preview) {
+                    partition.count_key(hash);
+                }
+                if is_match {
+                    partition.has_match = true;
+                    self.is_key = Some(self.is_key != Some(false) && preview.has_key(&self.key));
                     self.kept +=
                         usize::from(topic.add(Event::of_record(&topic.name, partition.index, record, &preview)));
                 }
@@ -224,27 +226,47 @@ impl Search {
 }
 
 impl Topic {
+    /// Fetches from the partitions whose turn it is. `key` is `None` if the term is known to be an id.
     async fn fetch(
         &mut self,
         client: &Client,
         reader: &BatchReader,
-        term: &str,
+        key: Option<&str>,
     ) -> Result<Vec<PartitionBatches>, ApiError> {
         if self.partitions.is_none() {
-            self.partitions = Some(self.list_partitions(client, term).await?);
+            self.partitions = Some(self.list_partitions(client).await?);
         }
-        let mut left: Vec<_> = self.partitions.iter_mut().flatten().filter(|one| !one.window.is_empty()).collect();
-        left.sort_by_key(|one| (one.cost, !one.is_likely));
-        let least = left.first().map_or(0, |one| one.cost);
+        let of_key = key.map(|key| self.placement.partitions_of(key)).unwrap_or_default();
+        let is_likely = |one: &Partition| one.has_match || of_key.contains(&one.index);
+        let mut left: Vec<_> = self.partitions.iter_mut().flatten().filter(|one| one.is_due()).collect();
+        left.sort_by_key(|one| (one.cost, !is_likely(one)));
+        let (least, preference) = (left.first().map_or(0, |one| one.cost), left.len().max(PREFERENCE));
         let due = left.into_iter().take(PARTITIONS_PER_TURN).take_while(|one| one.cost == least);
         let positions = Vec::from_iter(due.map(|one| {
-            one.cost += if one.is_likely { 1 } else { PREFERENCE };
+            one.cost += if is_likely(one) { 1 } else { preference };
             (one.index, one.position)
         }));
         Ok(reader.fetch(&self.name, &positions).await?)
     }
 
-    async fn list_partitions(&mut self, client: &Client, term: &str) -> Result<Vec<Partition>, ApiError> {
+    /// Decides again which partitions cannot hold `key`, because any record may contradict the placement.
+    fn narrow(&mut self, key: Option<&str>) {
+        let partitions = self.partitions.as_deref_mut().unwrap_or_default();
+        let key = key.filter(|_| !self.has_letters && partitions.iter().all(Partition::is_sampled));
+        let of_key = key.map(|key| self.placement.partitions_of(key)).unwrap_or_default();
+        for one in partitions {
+            one.is_skipped = !of_key.is_empty() && !of_key.contains(&one.index) && one.can_be_skipped();
+        }
+    }
+
+    /// `TOPIC-PARTITION` of the key, if it was searched and others were skipped.
+    fn narrowed_to(&self, key: &str) -> Option<String> {
+        let has_skipped = self.partitions.iter().flatten().any(|one| one.is_skipped);
+        let partition = *self.placement.partitions_of(key).first()?;
+        (has_skipped && self.is_done() && self.error.is_none()).then(|| format!("{}-{partition}", self.name))
+    }
+
+    async fn list_partitions(&mut self, client: &Client) -> Result<Vec<Partition>, ApiError> {
         let admin = client.admin();
         // Listed first, so that only an open transaction can leave a stable offset below it.
         let latest = admin.list_offsets(&self.name, Offset::Latest).await?;
@@ -254,13 +276,12 @@ impl Topic {
             let (partition, offset) = (end.partition, end.offset.unwrap_or(0));
             self.skipped = Some(format!("an open transaction hides the records from {partition}:{offset} on"));
         }
-        let likely = (murmur2(term.as_bytes()) & i32::MAX) % ends.len().max(1) as i32;
-        let partitions = starts.iter().zip(&ends).map(|(start, end)| {
-            let (index, log) = (end.partition, start.offset.unwrap_or(0)..end.offset.unwrap_or(0));
-            let position = log.end.saturating_sub(WINDOW_MIN).max(log.start);
-            Partition { index, window: position..log.end, log, position, is_likely: index == likely, cost: 0 }
-        });
-        Ok(partitions.filter(|one| !one.log.is_empty()).collect())
+        self.placement = Placement::new(ends.len());
+        let log = |(start, end): (&ListedOffset, &ListedOffset)| {
+            let log = start.offset.unwrap_or(0)..end.offset.unwrap_or(0);
+            (!log.is_empty()).then(|| Partition::new(end.partition, log))
+        };
+        Ok(starts.iter().zip(&ends).filter_map(log).collect())
     }
 
     /// Returns whether the event is new.
@@ -270,7 +291,7 @@ impl Topic {
     }
 
     fn is_done(&self) -> bool {
-        self.error.is_some() || self.partitions.as_ref().is_some_and(|all| all.iter().all(|one| one.window.is_empty()))
+        self.error.is_some() || self.partitions.as_ref().is_some_and(|all| !all.iter().any(Partition::is_due))
     }
 
     /// A sentence about the part that was not searched.
@@ -281,22 +302,10 @@ impl Topic {
             (None, None) => Some(format!("Topic {name} was not reached in time.")),
             _ if self.is_done() => self.skipped.as_ref().map(|reason| format!("In topic {name}, {reason}.")),
             (None, Some(partitions)) => {
-                let searched: i64 = partitions.iter().map(|one| one.log.end - one.window.end).sum();
-                let all: i64 = partitions.iter().map(|one| one.log.end - one.log.start).sum();
-                Some(format!("In topic {name}, only the newest {searched} of {all} offsets were searched."))
+                let sum = |sum: (i64, i64), (searched, all)| (sum.0 + searched, sum.1 + all);
+                let (searched, all) = partitions.iter().map(Partition::progress).fold((0, 0), sum);
+                Some(format!("In topic {name}, only {searched} of {all} offsets were searched, mostly the newest."))
             }
-        }
-    }
-}
-
-impl Partition {
-    /// At the window's end, it continues with a larger one before it.
-    fn advance_to(&mut self, offset: i64) {
-        self.position = self.position.max(offset);
-        if self.position >= self.window.end {
-            let length = (2 * (self.window.end - self.window.start)).min(WINDOW_MAX);
-            self.position = (self.window.start - length).max(self.log.start);
-            self.window = self.position..self.window.start;
         }
     }
 }

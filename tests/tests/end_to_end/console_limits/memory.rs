@@ -230,3 +230,27 @@ async fn a_response_of_the_cluster_that_does_not_fit_is_refused() -> Result<()> 
     assert_eq!(broker.json("/api/group?name=small").await?["topics"][0]["partitions"][0]["lag"], 0);
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_timelines_of_many_topics_and_large_records_stay_within_the_budget() -> Result<()> {
+    let broker = Broker::start(&[SHIPPED]).await?;
+    let topics: Vec<String> = (0..300).map(|number| format!("u{number:03}")).chain(["t".to_owned()]).collect();
+    broker.create(&topics, 1).await?;
+    let keyed = |bytes| ProducerRecord { key: Some("42".into()), ..record(0, 1, vec![b'x'; bytes]) };
+    for compression in [Compression::None, Compression::Gzip, Compression::Lz4, Compression::Zstd] {
+        broker.produce(compression, (0..6).map(|_| keyed(900_000))).await?;
+    }
+    let others = topics.iter().map(|topic| ProducerRecord { topic: topic.as_str().into(), ..keyed(3_000) });
+    broker.produce(Compression::None, others).await?;
+    let lookups = async {
+        let responses = try_join_all((0..8).map(|_| broker.get("/api/timeline?q=42"))).await?;
+        ensure!(responses.iter().any(|(status, _)| *status == 200));
+        for (status, body) in responses {
+            ensure!(status == 200 || (status == 503 && body.contains("memory.budget.bytes")), "{status} {body}");
+        }
+        Ok(())
+    };
+    let growth = broker.growth(lookups).await?;
+    ensure!(growth < 20, "{growth} MiB");
+    Ok(())
+}
