@@ -175,6 +175,8 @@ async fn every_command_finds_the_broker_and_the_topic_in_the_configuration() -> 
     wait_for("two letters", || async { Ok((list.succeed().await?.lines().count() == 2).then_some(())) }).await?;
     command("dismiss 0:0 --config pillion.toml").succeed().await?;
     assert_eq!(command("show 0:0 --config pillion.toml -J").json().await?["state"], "dismissed");
+    let inherited = run.cli("dead-letter show 0:0 --topic failed").envs([("PILLION_CONFIG", "missing.toml")]);
+    assert!(inherited.succeed().await?.contains("state: dismissed"));
     // A share group's letters need no connector.
     command("dismiss --all --topic failed --config broker.toml").succeed().await?;
     assert_eq!(command("list --topic failed --config broker.toml --state open -J").succeed().await?, "");

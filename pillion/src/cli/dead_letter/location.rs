@@ -1,5 +1,8 @@
 //! The cluster and the topic that `list` and `show` read.
 
+use std::io::Write;
+use std::path::PathBuf;
+
 use anyhow::Result;
 use clap::Args;
 use pillion_client::Client;
@@ -8,6 +11,7 @@ use super::DEFAULT_TOPIC;
 use crate::cli::cluster::{Cluster, ClusterFlags};
 use crate::cli::flags::{ConfigurationFlags, SourceFlags};
 use crate::cli::status::configured::Configured;
+use crate::cli::text::escaped;
 
 #[derive(Debug, Args)]
 pub(super) struct LocationFlags {
@@ -27,8 +31,17 @@ impl LocationFlags {
     /// Returns the client and the topic.
     pub(super) async fn connect(&self) -> Result<(Client, String)> {
         let source = SourceFlags { connector: self.connector.clone(), ..SourceFlags::default() };
-        let (configured, mut cluster) = Configured::read(&self.cluster, &source, &self.configuration)?;
-        let connectors = configured.connectors.iter().map(|(_, config)| config);
+        let inherited = Vec::from_iter(std::env::var_os("PILLION_CONFIG").map(PathBuf::from));
+        let (connectors, mut cluster) = match Configured::read(&self.cluster, &source, &self.configuration) {
+            Ok((configured, cluster)) => (configured.connectors, cluster),
+            // The command needs no configuration, so one that nobody passed to it must not stop it.
+            Err(error) if !inherited.is_empty() && self.configuration.config == inherited => {
+                writeln!(std::io::stderr(), "warning: PILLION_CONFIG is ignored: {}", escaped(&format!("{error:#}")))?;
+                (Vec::new(), self.cluster.resolve()?)
+            }
+            Err(error) => return Err(error),
+        };
+        let connectors = connectors.iter().map(|(_, config)| config);
         let writers = connectors.filter(|it| self.topic.as_ref().is_none_or(|topic| *topic == it.dead_letter_topic));
         let connector = writers.min_by_key(|it| it.capture.is_enabled());
         // A section may have a cluster of its own. An address on the command line takes precedence.
