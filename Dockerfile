@@ -4,16 +4,20 @@
 #
 #   docker build -t pillion .                      the broker and the connector, one binary
 #   docker build -t pillion-saga --target saga .   the example's services; the argument names one
+#   docker build -t localhost/pillion-testcontainers:0.2.0 --target testcontainers .    a broker for tests
+#
+# Add `--build-context programs=DIR` to take `pillion`, or `shop` for the example, from DIR instead of compiling.
+# They must be static, or run on Debian 12.
 #
 # Ports of `pillion`: 9092 for Kafka clients, 9180 for the web console, and 9181 for /metrics, /healthz and /readyz only.
 # The default command is a broker with deploy/image/pillion.toml, which opens both HTTP ports and restricts Host names.
 # Give another command `--config=/etc/pillion/pillion.toml` for the same.
 # The advertised address follows the `=`: --listener INTERNAL://0.0.0.0:9092=pillion:9092
 # Mount a volume at /var/lib/pillion, the data directory. Without one, the topics are lost with the container.
-# Both images run as user 10001, write only there and to /tmp, and stop cleanly on SIGTERM. They contain the programs,
-# their libraries and CA certificates, but no shell.
+# The first two images run as user 10001, write only there and to /tmp, and stop cleanly on SIGTERM. They contain the
+# programs, their libraries and CA certificates, but no shell.
 
-FROM rust:1.95-bookworm AS build
+FROM rust:1.95-bookworm AS programs
 # A Cargo profile. `demo` builds much sooner and runs much slower; docker-compose.yml uses it.
 ARG PROFILE=release
 WORKDIR /src
@@ -23,25 +27,53 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target,sharing=locked \
     if [ "$PROFILE" = demo ]; then export CFLAGS="-O0 -g0"; fi \
  && cargo build --profile "$PROFILE" --locked --package pillion --package pillion-saga \
- && mkdir -p /image/data && bash deploy/image-root.sh /image/pillion "target/$PROFILE/pillion" \
- && bash deploy/image-root.sh /image/saga "target/$PROFILE/shop"
+ && cp "target/$PROFILE/pillion" "target/$PROFILE/shop" /
+
+# The source of the libraries and CA certificates.
+FROM debian:bookworm-slim AS system
+RUN apt-get update && apt-get install --yes --no-install-recommends ca-certificates
+COPY deploy/image-root.sh /
+
+FROM system AS saga-root
+RUN --mount=from=programs,source=shop,target=/shop bash /image-root.sh /image/saga /shop
+
+FROM system AS pillion-root
+RUN --mount=from=programs,source=pillion,target=/pillion mkdir -p /image/data && bash /image-root.sh /image/pillion /pillion
 
 FROM scratch AS saga
-COPY --from=build /image/saga/ /
+COPY --from=saga-root /image/saga/ /
 USER 10001:10001
 EXPOSE 8080
 ENTRYPOINT ["shop"]
 
+# Testcontainers' Kafka modules pass a shell command, so this image has no entry point. They expect the start scripts of
+# Apache's or Confluent's image, edit Confluent's, and write to the working directory.
+FROM debian:bookworm-slim AS testcontainers
+RUN useradd --uid 10001 --create-home pillion && install -d -o pillion -g pillion /var/lib/pillion
+COPY --from=programs --chmod=755 /pillion /usr/local/bin/
+COPY --chmod=755 deploy/image/testcontainers.sh /usr/local/bin/
+RUN install -d -o pillion /etc/confluent/docker /etc/kafka/docker \
+ && install -o pillion /dev/null /etc/confluent/docker/bash-config \
+ && echo '#!/bin/sh' | install -o pillion /dev/stdin /etc/confluent/docker/configure \
+ && for name in /etc/kafka/docker/run /etc/confluent/docker/run /etc/confluent/docker/launch \
+      /usr/local/bin/kafka-storage /usr/local/bin/zookeeper-server-start; do ln -s /usr/local/bin/testcontainers.sh $name; done
+ENV PILLION_KAFKA_ENVIRONMENT=true PILLION_LOG_DURABILITY=async PILLION_LOG_MIN_FREE_BYTES=0
+USER 10001:10001
+WORKDIR /home/pillion
+# The modules' shell ignores SIGTERM, and the data is temporary.
+STOPSIGNAL SIGKILL
+CMD ["/etc/kafka/docker/run"]
+
 FROM scratch AS pillion
-COPY --from=build /image/pillion/ /
-# Not a part of the above: a folder that COPY makes itself belongs to whom it is told.
-COPY --from=build --chown=10001:10001 --chmod=700 /image/data /var/lib/pillion
+COPY --from=pillion-root /image/pillion/ /
+# A separate COPY, because only a directory that COPY creates gets the given owner.
+COPY --from=pillion-root --chown=10001:10001 --chmod=700 /image/data /var/lib/pillion
 # The data directories of the common Kafka images, for kafka.environment=true: a new volume takes its owner from here.
-COPY --from=build --chown=10001:10001 --chmod=700 /image/data /var/lib/kafka/data
-COPY --from=build --chown=10001:10001 --chmod=700 /image/data /bitnami/kafka
-COPY --from=build --chown=10001:10001 --chmod=700 /image/data /kafka
-COPY --from=build --chown=10001:10001 --chmod=700 /image/data /tmp/kraft-combined-logs
-COPY --from=build --chown=10001:10001 --chmod=700 /image/data /tmp/kafka-logs
+COPY --from=pillion-root --chown=10001:10001 --chmod=700 /image/data /var/lib/kafka/data
+COPY --from=pillion-root --chown=10001:10001 --chmod=700 /image/data /bitnami/kafka
+COPY --from=pillion-root --chown=10001:10001 --chmod=700 /image/data /kafka
+COPY --from=pillion-root --chown=10001:10001 --chmod=700 /image/data /tmp/kraft-combined-logs
+COPY --from=pillion-root --chown=10001:10001 --chmod=700 /image/data /tmp/kafka-logs
 COPY deploy/image/pillion.toml /etc/pillion/pillion.toml
 USER 10001:10001
 EXPOSE 9092 9180 9181

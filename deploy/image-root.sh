@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Makes the files of a container image that holds nothing but programs: those named, the libraries they are linked to,
-# the web's certificate authorities, a user and an empty /tmp. The Dockerfile runs it where the programs were built.
+# Creates the files of a container image without a shell: the given programs, their libraries, CA certificates, a user
+# and an empty /tmp.
 #
 #   deploy/image-root.sh DIRECTORY PROGRAM…
 set -euo pipefail
@@ -11,8 +11,13 @@ install -d "$root"/{etc/ssl/certs,usr/local/bin}
 install -d -m 1777 "$root/tmp"
 install -t "$root/usr/local/bin" "$@"
 
-# The loader stands beside the libraries in ldd's list, with the path that is written into the programs.
-ldd "$@" | grep -oE '/[^ ]+\.so[^ ]*' | sort -u | while read -r library; do
+# ldd lists the loader too, at the path that the programs name. It fails for a static program, which needs nothing.
+libraries=$(ldd "$@" 2>&1 || true)
+if grep 'not found' <<<"$libraries" >&2; then
+  echo "error: the program does not run on this image's Debian. Build it there, or with \`make static\`." >&2
+  exit 1
+fi
+{ grep -oE '/[^ ]+\.so[^ ]*' <<<"$libraries" || true; } | sort -u | while read -r library; do
   install -D "$library" "$root$library"
 done
 
