@@ -1,106 +1,133 @@
-# A tag v1.2.3 becomes a release: static binaries and Debian packages for two machines, the demo's shop, and images for both.
-#
-# Each is built on a machine of its own kind; musl's C compiler builds what is C (ring, zstd), so that nothing is linked
-# from the system.
+# A tag v1.2.3 becomes a GitHub release with every package, and images in this repository's container registry.
+# Nothing goes to PyPI or npm: docs/contributing/releasing.md has those steps. A manual run builds and tests only.
 name: release
 
 on:
   push:
     tags: ["v*"]
+  workflow_dispatch:
 
 permissions:
   contents: read
 
+defaults:
+  run:
+    shell: bash
+
 jobs:
-  binaries:
+  packages:
+    strategy:
+      matrix:
+        # Each program is built on its own architecture, because packaging and testing run it.
+        include:
+          - { target: x86_64-unknown-linux-musl, runner: ubuntu-24.04 }
+          - { target: aarch64-unknown-linux-musl, runner: ubuntu-24.04-arm }
+          - { target: x86_64-apple-darwin, runner: macos-15-intel }
+          - { target: aarch64-apple-darwin, runner: macos-15 }
+    runs-on: ${{ matrix.runner }}
+    timeout-minutes: 120
+    env:
+      TARGET: ${{ matrix.target }}
+      PILLION: target/${{ matrix.target }}/release/pillion
+      NPM_SCOPE: ${{ vars.NPM_SCOPE }}
+    steps:
+      - uses: actions/checkout@v4
+      - if: runner.os == 'Linux'
+        run: sudo apt-get update && sudo apt-get install --yes musl-tools postgresql
+      - if: runner.os == 'macOS'
+        run: |
+          brew install postgresql@17
+          echo "$(brew --prefix postgresql@17)/bin" >> "$GITHUB_PATH"
+      - run: |
+          rustup toolchain install 1.95 --profile minimal --target "$TARGET"
+          rustup default 1.95
+          cargo build --release --locked --package pillion --target "$TARGET"
+      - name: The version matches the tag
+        if: github.event_name == 'push'
+        run: test "$("$PILLION" --version)" = "pillion ${GITHUB_REF_NAME#v}"
+      - name: Build the demo's shop
+        # It is not static, so it is built on Debian 12, where its image's libraries come from.
+        if: runner.os == 'Linux'
+        run: |
+          file "$PILLION" | grep -E 'static(ally|-pie) linked'
+          docker build --target saga --output "$RUNNER_TEMP/saga" .
+          echo "SHOP=$RUNNER_TEMP/saga/usr/local/bin/shop" >> "$GITHUB_ENV"
+      - run: make dist test-packages
+      - uses: actions/upload-artifact@v4
+        with:
+          name: ${{ matrix.target }}
+          path: target/dist/
+
+  images:
+    needs: packages
     strategy:
       matrix:
         include:
           - { machine: x86_64, runner: ubuntu-24.04 }
           - { machine: aarch64, runner: ubuntu-24.04-arm }
     runs-on: ${{ matrix.runner }}
-    env:
-      TARGET: ${{ matrix.machine }}-unknown-linux-musl
-    steps:
-      - uses: actions/checkout@v4
-      - run: sudo apt-get update && sudo apt-get install --yes musl-tools
-      - run: |
-          rustup toolchain install 1.95 --profile minimal --target "$TARGET"
-          rustup default 1.95
-      - run: cargo build --release --locked --package pillion --target "$TARGET"
-      # The shop is not static, so it is built on Debian 12, as in its image.
-      - run: |
-          docker build --target saga --output saga-image .
-          cp saga-image/usr/local/bin/shop "$RUNNER_TEMP/shop"
-      - name: The binary needs no library and answers
-        run: |
-          file "target/$TARGET/release/pillion" | grep -E 'static(ally|-pie) linked'
-          "target/$TARGET/release/pillion" version --json
-          timeout 120 "target/$TARGET/release/pillion" broker --data-dir "$RUNNER_TEMP/data" --listen 127.0.0.1:19092 &
-          for attempt in $(seq 50); do
-            "target/$TARGET/release/pillion" topic list -b 127.0.0.1:19092 --timeout 1 && exit 0
-            sleep 0.1
-          done
-          exit 1
-      - name: Completions and manual pages
-        run: make package-files PILLION="target/$TARGET/release/pillion"
-      - name: Archive
-        run: |
-          name="pillion-${GITHUB_REF_NAME#v}-${{ matrix.machine }}-linux"
-          mkdir -p "dist/$name"
-          cp "target/$TARGET/release/pillion" "$RUNNER_TEMP/shop" LICENSE README.md CHANGELOG.md "dist/$name"
-          cp -r target/package-files "dist/$name/share"
-          tar -C dist -czf "dist/$name.tar.gz" "$name"
-          rm -r "dist/${name:?}"
-      - name: Debian package
-        run: |
-          cargo install --locked cargo-deb@3
-          cargo deb --package pillion --target "$TARGET" --no-build --no-strip --output dist/
-      - run: cd dist && sha256sum -- * > "SHA256SUMS-${{ matrix.machine }}"
-      - uses: actions/upload-artifact@v4
-        with:
-          name: ${{ matrix.machine }}
-          path: dist/
-
-  image:
-    strategy:
-      matrix:
-        include:
-          - { target: pillion, suffix: "" }
-          - { target: saga, suffix: -saga }
-    runs-on: ubuntu-24.04
+    timeout-minutes: 45
     permissions:
       contents: read
       packages: write
+    env:
+      MACHINE: ${{ matrix.machine }}
     steps:
       - uses: actions/checkout@v4
-      - uses: docker/setup-qemu-action@v3
-      - uses: docker/setup-buildx-action@v3
-      - uses: docker/login-action@v3
+      - uses: actions/download-artifact@v4
         with:
-          registry: ghcr.io
-          username: ${{ github.actor }}
-          password: ${{ secrets.GITHUB_TOKEN }}
-      - uses: docker/build-push-action@v6
-        with:
-          context: .
-          target: ${{ matrix.target }}
-          platforms: linux/amd64,linux/arm64
-          push: true
-          tags: |
-            ghcr.io/${{ github.repository }}${{ matrix.suffix }}:${{ github.ref_name }}
-            ghcr.io/${{ github.repository }}${{ matrix.suffix }}:latest
+          name: ${{ matrix.machine }}-unknown-linux-musl
+          path: target/dist
+      - name: Build the images from the archive's programs
+        run: |
+          mkdir target/programs
+          tar -xzf target/dist/*.tar.gz -C target/programs --strip-components=1
+          for target in pillion saga testcontainers; do
+            docker build --build-context programs=target/programs --target "$target" --tag "localhost/$target" .
+          done
+          docker run --rm localhost/pillion --version
+      - run: |
+          sudo apt-get update && sudo apt-get install --yes kcat
+          make test-testcontainers PILLION=target/programs/pillion ONLY="java python"
+      - name: Push this architecture's images
+        if: github.event_name == 'push'
+        env:
+          TOKEN: ${{ github.token }}
+        run: |
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$TOKEN"
+          for suffix in "" -saga -testcontainers; do
+            target=${suffix#-}
+            image=ghcr.io/${GITHUB_REPOSITORY,,}$suffix:$GITHUB_REF_NAME-$MACHINE
+            docker tag "localhost/${target:-pillion}" "$image"
+            docker push "$image"
+          done
 
   release:
-    needs: [binaries, image]
+    if: github.event_name == 'push'
+    needs: images
     runs-on: ubuntu-24.04
+    timeout-minutes: 15
     permissions:
       contents: write
+      packages: write
+    env:
+      GH_TOKEN: ${{ github.token }}
     steps:
       - uses: actions/download-artifact@v4
         with:
-          path: dist
-          merge-multiple: true
-      - run: gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes dist/*
-        env:
-          GH_TOKEN: ${{ github.token }}
+          path: artifacts
+      - name: Tag the images for both architectures
+        # The Helm chart and Testcontainers need the version without its v.
+        run: |
+          docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<< "$GH_TOKEN"
+          for image in "ghcr.io/${GITHUB_REPOSITORY,,}"{,-saga,-testcontainers}; do
+            docker buildx imagetools create --tag "$image:$GITHUB_REF_NAME" --tag "$image:${GITHUB_REF_NAME#v}" \
+              --tag "$image:latest" "$image:$GITHUB_REF_NAME"-{x86_64,aarch64}
+          done
+      - name: Create the release
+        # Every platform's artifact has the main npm package, with the same contents.
+        run: |
+          mkdir dist
+          for file in artifacts/*/*; do cp "$file" dist/; done
+          (cd dist && sha256sum -- *) > SHA256SUMS
+          gh release create "$GITHUB_REF_NAME" --repo "$GITHUB_REPOSITORY" --verify-tag --generate-notes dist/* SHA256SUMS
