@@ -53,23 +53,27 @@ CREATE OR REPLACE FUNCTION pillion_dev_give_way(tag text, default_schema name) R
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = information_schema SET application_name = pillion AS $$
 DECLARE
     it record;
+    query text := lower(current_query());
 BEGIN
     IF tag = 'CREATE TABLE' THEN
-        PERFORM pillion_dev_remove(ARRAY[relation]) FROM pillion_dev_provided WHERE pillion_dev_introduces(
-            format('create\s+table\s+("?%s"?\.)%s', regexp_replace(nspname, '\W', '\\\&', 'g'),
-                CASE WHEN nspname = default_schema THEN '?' END), relname);
+        -- The plain search comes first, because a query with hundreds of tables is examined for each of them.
+        FOR it IN SELECT * FROM pillion_dev_provided WHERE strpos(query, lower(relname)) > 0 LOOP
+            PERFORM pillion_dev_remove(ARRAY[it.relation]) WHERE pillion_dev_introduces(
+                format('create\s+table\s+("?%s"?\.)%s', regexp_replace(it.nspname, '\W', '\\\&', 'g'),
+                    CASE WHEN it.nspname = default_schema THEN '?' END), it.relname);
+        END LOOP;
         RETURN;
     END IF;
     FOR it IN SELECT oid, pubname FROM pg_publication
-        WHERE pubname IN (SELECT publication FROM pillion_dev_watched) AND strpos(lower(current_query()), lower(pubname)) > 0
+        WHERE pubname IN (SELECT publication FROM pillion_dev_watched) AND strpos(query, lower(pubname)) > 0
     LOOP
-        IF tag = 'CREATE PUBLICATION' AND current_query() ~* ('create\s+publication\s+"?' || regexp_replace(it.pubname, '\W', '\\\&', 'g') || '\M') THEN
+        IF tag = 'CREATE PUBLICATION' AND query ~* ('create\s+publication\s+"?' || regexp_replace(it.pubname, '\W', '\\\&', 'g') || '\M') THEN
             EXECUTE format('DROP PUBLICATION %I', it.pubname);
         ELSIF tag = 'ALTER PUBLICATION' THEN
             EXECUTE (SELECT concat(string_agg(format('ALTER PUBLICATION %I DROP TABLE ONLY %s', it.pubname, prrelid::regclass), ';'))
                 FROM pg_publication_rel JOIN pg_class c ON c.oid = prrelid
                 WHERE prpubid = it.oid AND prrelid IN (SELECT relation FROM pillion_dev_outboxes)
-                    AND current_query() ~* ('\madd\s+table[^;]*\m' || regexp_replace(relname, '\W', '\\\&', 'g') || '\M'));
+                    AND query ~* ('\madd\s+table[^;]*\m' || regexp_replace(relname, '\W', '\\\&', 'g') || '\M'));
         END IF;
     END LOOP;
 END $$;
