@@ -37,6 +37,8 @@
 # Ports are published on 127.0.0.1 only. To change them, set KAFKA_PORT, SHOP_PORT, PILLION_PORT, JAEGER_PORT,
 # POSTGRES_PORT, OTLP_GRPC_PORT, OTLP_HTTP_PORT or PROMETHEUS_PORT, and for member N, KAFKA_PORT_N or PILLION_PORT_N.
 
+# The images pillion and pillion-saga are built here, so they are never pulled from a registry.
+
 name: pillion
 
 x-probe: &probe
@@ -66,6 +68,7 @@ x-service-environment: &service-environment
 
 x-service: &service
   image: pillion-saga:${PILLION_BUILD_PROFILE:-demo}
+  pull_policy: never
   environment:
     <<: *service-environment
   depends_on: &service-needs
@@ -84,6 +87,7 @@ x-member-environment: &member-environment
 
 x-member: &member
   image: pillion:${PILLION_BUILD_PROFILE:-demo}
+  pull_policy: never
   profiles: [replicas]
   mem_limit: 64m
   command: [run, --auto-init, --set=on.failure=pause]
@@ -129,6 +133,7 @@ services:
   pillion:
     # The demo profile builds quickly and runs slowly. Set PILLION_BUILD_PROFILE=release for optimised images.
     image: pillion:${PILLION_BUILD_PROFILE:-demo}
+    pull_policy: never
     build: { context: ., args: { PROFILE: "${PILLION_BUILD_PROFILE:-demo}" } }
     # The broker advertises pillion:9092 to containers and 127.0.0.1:9092 to the host. There is one connector for each
     # of the four outboxes. Set BROKER to make them publish to another broker.
@@ -220,6 +225,7 @@ services:
   # docker compose run --rm orders
   orders:
     image: pillion-saga:${PILLION_BUILD_PROFILE:-demo}
+    pull_policy: never
     profiles: [tools]
     mem_limit: 64m
     command: [place-orders]
@@ -263,6 +269,7 @@ services:
   # Only with `--profile secure`, or by name. The first start creates a development CA, a certificate and the user admin.
   secure-init:
     image: pillion:${PILLION_BUILD_PROFILE:-demo}
+    pull_policy: never
     build: { context: ., args: { PROFILE: "${PILLION_BUILD_PROFILE:-demo}" } }
     profiles: [secure]
     mem_limit: 64m
@@ -273,7 +280,7 @@ services:
   # The host connects to 127.0.0.1:9093, and other containers to secure:9092.
   secure:
     image: pillion:${PILLION_BUILD_PROFILE:-demo}
-    pull_policy: never # secure-init builds it
+    pull_policy: never
     profiles: [secure]
     mem_limit: 64m
     command:
@@ -319,7 +326,6 @@ services:
 
   member-2:
     <<: *member
-    pull_policy: never # member-1 builds the image
     environment:
       <<: *member-environment
       PILLION_NODE_ID: 2
@@ -332,7 +338,6 @@ services:
 
   member-3:
     <<: *member
-    pull_policy: never # member-1 builds the image
     environment:
       <<: *member-environment
       PILLION_NODE_ID: 3
