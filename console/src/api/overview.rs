@@ -40,6 +40,7 @@ pub(super) async fn overview(
     let (broker, process, watched) = looked.await?;
     let readiness = health::readiness(&watched, (!is_monitor).then_some(Part::Broker));
     let connectors = if is_monitor { watched.connectors() } else { Vec::new() };
+    let has_sagas = api.config.sagas_url.is_some() || watched.sagas_url().is_some();
     let user = watched.viewer().user().map(|user| {
         json!({ "name": user.name, "isMonitor": is_monitor, "isAdministrator": watched.permits(Role::Administrator) })
     });
@@ -50,7 +51,7 @@ pub(super) async fn overview(
         "readiness": readiness,
         "settings": { "allowWrites": api.config.allow_writes, "traceUrl": api.config.trace_url },
         "hasTraces": watched.traces().is_some() && watched.permits(Role::Administrator),
-        "hasSagas": api.config.sagas_url.is_some() && watched.permits(Role::Administrator),
+        "hasSagas": has_sagas && watched.permits(Role::Administrator),
         "hasUsers": is_monitor && (watched.is_secured() || watched.viewer().user().is_some()),
         "leaderHost": watched.replica_set().and_then(|set| leader_host(&set.status())),
         "hasReplicaSet": is_monitor && watched.replica_set().is_some(),

@@ -199,3 +199,12 @@ async fn a_service_that_hangs_or_is_away_is_said_so() {
     let answer = ask(&away, "/api/saga?id=a-2").await;
     assert_eq!((answer.status, answer.body.contains("the service is running")), (502, true), "{answer:?}");
 }
+
+#[tokio::test]
+async fn the_navigation_lists_a_saga_service_that_is_added_after_the_start() {
+    let console = console(&[]).await;
+    assert_eq!(get(&console, "/api/overview").await.json()["hasSagas"], false);
+    console.watched().show_sagas("http://127.0.0.1:1".to_owned());
+    assert_eq!(get(&console, "/api/overview").await.json()["hasSagas"], true);
+    console.stop().await;
+}
