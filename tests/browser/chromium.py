@@ -105,7 +105,11 @@ class Chromium:
     async def open(self, url):
         await self.send("Page.navigate", url="about:blank")
         await self.send("Page.navigate", url=url)
-        await self.wait("document.querySelector('main')?.dataset.state === 'shown'", f"{url} being shown")
+        try:
+            await self.wait("document.querySelector('main')?.dataset.state === 'shown'", f"{url} being shown")
+        except AssertionError as error:
+            state = await self.evaluate("[location.href, document.readyState, document.querySelector('main')?.dataset.state]")
+            raise AssertionError(f"{error}; the page is {state}, and the browser reported {self.errors[-5:]}") from None
 
     async def size(self, width, height):
         await self.send("Emulation.setDeviceMetricsOverride", width=width, height=height, deviceScaleFactor=1, mobile=width < 600)
