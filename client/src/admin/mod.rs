@@ -11,7 +11,7 @@ mod group_settings;
 mod groups;
 mod quotas;
 mod share_groups;
-mod topics;
+pub(crate) mod topics;
 mod users;
 
 use std::sync::Arc;
