@@ -7,6 +7,7 @@
 //!
 //! Invariant: a slot is never confirmed beyond a committed progress record.
 
+pub(crate) mod delta;
 mod overlap;
 mod reading;
 mod record;

@@ -12,8 +12,8 @@ use pillion_client::{
 use thiserror::Error;
 use tokio::time::Instant;
 
-use super::Progress;
 use super::record::{self, RecordError};
+use super::{Progress, delta};
 
 /// Records are looked for this far before the end at first: a record and a marker a transaction, some of them aborted.
 const WINDOW: i64 = 64;
@@ -109,23 +109,36 @@ pub(crate) async fn read(client: &Client, topic: &str) -> Result<Option<(Progres
         |listed: Vec<pillion_client::ListedOffset>| listed.first().and_then(|listed| listed.offset).unwrap_or(0);
     let end = first(client.admin().list_stable_offsets(topic).await.map_err(offsets)?);
     let start = first(client.admin().list_offsets(topic, Offset::Earliest).await.map_err(offsets)?);
+    let last = last_before(client, topic, (start, end), |_| true, deadline).await?;
+    let Some(ConsumedRecord { offset, value, headers, .. }) = last else { return Ok(None) };
+    let value = value.unwrap_or_default();
+    if let Some(to) = value.strip_prefix(MOVED_TO.as_bytes()) {
+        return Err(ReadingError::Moved { topic: topic.to_owned(), to: String::from_utf8_lossy(to).into() });
+    }
+    let decoded = if delta::is_delta(&value) {
+        let base = last_before(client, topic, (start, offset), |value| !delta::is_delta(value), deadline).await?;
+        delta::apply(&value, &base.and_then(|base| base.value).unwrap_or_default())
+    } else {
+        record::decode(&value)
+    };
+    let progress = decoded.map_err(|reason| ReadingError::Record { topic: topic.to_owned(), offset, reason })?;
+    Ok(Some((progress, headers)))
+}
+
+/// As [`last_between`], but searches backwards in growing windows.
+async fn last_before(
+    client: &Client,
+    topic: &str,
+    (start, end): (i64, i64),
+    is_wanted: fn(&[u8]) -> bool,
+    deadline: Instant,
+) -> Result<Option<ConsumedRecord>, ReadingError> {
     let mut window = WINDOW;
     let mut until = end;
     while until > start {
         let from = start.max(end.saturating_sub(window));
-        if let Some(ConsumedRecord { offset, value, headers, .. }) =
-            last_between(client, topic, (from, until), deadline).await?
-        {
-            let value = value.unwrap_or_default();
-            if let Some(to) = value.strip_prefix(MOVED_TO.as_bytes()) {
-                return Err(ReadingError::Moved { topic: topic.to_owned(), to: String::from_utf8_lossy(to).into() });
-            }
-            let decoded = record::decode(&value);
-            return decoded.map(|progress| Some((progress, headers))).map_err(|reason| ReadingError::Record {
-                topic: topic.to_owned(),
-                offset,
-                reason,
-            });
+        if let Some(record) = last_between(client, topic, (from, until), is_wanted, deadline).await? {
+            return Ok(Some(record));
         }
         until = from;
         window = window.saturating_mul(WINDOW_GROWTH);
@@ -133,11 +146,12 @@ pub(crate) async fn read(client: &Client, topic: &str) -> Result<Option<(Progres
     Ok(None)
 }
 
-/// The last committed record at offset `from` or later and before `until`.
+/// The last committed record with a wanted value, at offset `from` or later and before `until`.
 async fn last_between(
     client: &Client,
     topic: &str,
     (from, until): (i64, i64),
+    is_wanted: fn(&[u8]) -> bool,
     deadline: Instant,
 ) -> Result<Option<ConsumedRecord>, ReadingError> {
     let failed = |source| ReadingError::Client { topic: topic.to_owned(), source };
@@ -152,7 +166,8 @@ async fn last_between(
     let mut last = None;
     loop {
         let records = consumer.poll(POLL).await.map_err(failed)?;
-        last = records.into_iter().rfind(|record| record.offset < until).or(last);
+        let mut records = records.into_iter().filter(|record| record.offset < until);
+        last = records.rfind(|record| is_wanted(record.value.as_deref().unwrap_or_default())).or(last);
         if consumer.position(topic, 0).is_some_and(|position| position >= until) {
             return Ok(last);
         }

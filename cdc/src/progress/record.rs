@@ -7,7 +7,7 @@
 //! ```
 //!
 //! An outbox connector writes version 1. A table connector writes version 2, which has the same fields: its ordinals
-//! count other things, so releases without table capture must refuse it.
+//! count other things, so releases without table capture must refuse it. Version 3 is in `delta.rs`.
 //!
 //! Numbers are big-endian, as everywhere in Kafka's formats. A version that is not known is refused: what a newer
 //! connector wrote may mean that rows are published which this one would publish again.
@@ -28,12 +28,15 @@ const TEXT_LENGTH_MAX: usize = 1 << 20;
 pub(crate) enum RecordError {
     /// A later connector's.
     #[error(
-        "it has version {0}, but this pillion supports only versions 1 and 2. If a newer pillion wrote it, run that one; otherwise another producer has written to the topic"
+        "it has version {0}, but this pillion supports only versions 1 to 3. If a newer pillion wrote it, run that one; otherwise another producer has written to the topic"
     )]
     Version(i16),
     /// Cut short, too long, or a text that is none.
     #[error("its {0} cannot be read, so another producer has written to the topic")]
     Malformed(&'static str),
+    /// A delta that cannot be applied.
+    #[error("the earlier record that it refers to is missing or does not match it")]
+    Base,
 }
 
 /// The record's value.

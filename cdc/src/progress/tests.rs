@@ -103,8 +103,8 @@ fn only_a_table_connector_writes_version_2() {
 #[test]
 fn a_later_version_is_refused_and_so_is_rubbish() {
     let mut value = encode(&progress(1, 2, 3)).to_vec();
-    value[1] = 3;
-    assert_eq!(decode(&value), Err(RecordError::Version(3)));
+    value[1] = 4;
+    assert_eq!(decode(&value), Err(RecordError::Version(4)));
     let value = encode(&progress(1, 2, 3));
     for length in 0..value.len() {
         assert!(matches!(decode(&value[..length]), Err(RecordError::Malformed(_))), "cut at {length}");

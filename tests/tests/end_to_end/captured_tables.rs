@@ -164,3 +164,36 @@ async fn a_postgres_flag_that_the_connector_would_ignore_is_refused() -> Result<
     }
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_commit_does_not_repeat_the_state_of_many_tables_and_a_restart_continues_from_it() -> Result<()> {
+    const COMMITS: usize = 40;
+    let postgres = Server::start().await?;
+    let client = postgres.connect().await?;
+    let tables: Vec<_> = (0..400).map(|n| format!("CREATE TABLE t{n} (id serial PRIMARY KEY, body int)")).collect();
+    client.batch_execute(&tables.join(";")).await?;
+    let arguments = ["--auto-init", "--capture=tables", r"--table=public\..*", "--set=snapshot.mode=no_data"];
+    let mut pillion = start(&postgres, &arguments).await?;
+    pillion.until_ready().await?;
+    for count in 1..=COMMITS {
+        client.batch_execute("INSERT INTO t0 DEFAULT VALUES").await?;
+        until_metric(&pillion, "published_events_total", "default", count as u64).await?;
+    }
+    let topics = pillion.cli("topic list --internal").succeed().await?;
+    let progress =
+        topics.split_whitespace().find(|word| word.starts_with("__pillion-progress-")).context("no topic")?;
+    let sizes = pillion.cli(r"consume --read-committed -e --format=%S\n").arg(progress).succeed().await?;
+    let sizes: Vec<usize> = sizes.lines().map(str::parse).collect::<Result<_, _>>()?;
+    assert!(sizes.len() >= COMMITS && sizes.iter().filter(|size| **size > 1000).count() < 10, "{sizes:?}");
+
+    pillion.kill().await?;
+    // Only the stored state reveals that this changes the published rows.
+    client.batch_execute("ALTER TABLE t249 ALTER body TYPE bigint USING 1; INSERT INTO t0 DEFAULT VALUES").await?;
+    pillion.restart().await?;
+    until_metric(&pillion, "published_events_total", "default", 1).await?;
+    wait_for("the stale table", || async { Ok(pillion.log().contains("public.t249").then_some(())) }).await?;
+    let keys = pillion.cli(r"consume pillion.public.t0 --read-committed -e --format=%k\n").succeed().await?;
+    assert_eq!(keys.lines().count(), COMMITS + 1);
+    assert!(keys.contains(&format!(r#""id":{}"#, COMMITS + 1)), "{keys}");
+    pillion.terminate().await
+}

@@ -19,7 +19,7 @@ use super::errors::{of_produce, of_transaction};
 use super::last_commit::{LastCommit, PendingCommit};
 use super::progress_topic::{self, Stored};
 use super::topics::Topics;
-use crate::progress::{self, Progress, SourceName};
+use crate::progress::{self, Progress, SourceName, delta};
 use crate::publish::{Asked, PublishError};
 
 /// Records gathered at most, and bytes of their values, before they are handed over: a few rows' worth of the stream's
@@ -42,6 +42,8 @@ pub(super) struct Transactions {
     gathered_bytes: usize,
     topic: Arc<str>,
     key: Bytes,
+    /// Its commit may be in flight. If that fails, the later ones fail too, and this producer is dropped.
+    base: Option<delta::Base>,
     progress: Option<Progress>,
     /// [`Publisher::other_system`](crate::publish::Publisher::other_system).
     pub(super) other_system: Option<String>,
@@ -93,6 +95,7 @@ impl Transactions {
             gathered_bytes: 0,
             topic: topic.into(),
             key,
+            base: None,
             progress,
             other_system,
             commit_time,
@@ -172,9 +175,13 @@ impl Transactions {
         headers: Vec<Header>,
     ) -> Result<(TransactionOutcome, PendingCommit), PublishError> {
         let (value, headers) = (progress::encode(progress), with_commit_time(headers, self.commit_time));
-        let record = progress_record(self.topic.clone(), &self.key, value.clone(), headers);
-        self.gathered.push((record, None));
+        let (key, stored, base) = match self.base.take().and_then(|mut base| Some((base.delta(progress)?, base))) {
+            Some((stored, base)) => ([&self.key, delta::KEY_SUFFIX].concat().into(), stored, Some(base)),
+            None => (self.key.clone(), value.clone(), delta::Base::of(progress)),
+        };
+        self.gathered.push((progress_record(self.topic.clone(), &key, stored, headers), None));
         self.flush().await?;
+        self.base = base;
         self.commit_bytes_max();
         self.timer.commit(Instant::now());
         match self.open.take() {
@@ -185,6 +192,7 @@ impl Transactions {
 
     pub(super) fn abort(&mut self) {
         self.timer.abort(Instant::now());
+        self.base = None;
         self.gathered.clear();
         self.gathered_bytes = 0;
         if let Some(transaction) = self.open.take() {
