@@ -27,7 +27,7 @@ pub(super) struct Load {
 pub(super) const PHASES: [&[Load]; 4] = [
     &[STEADY, AT_LEAST_ONCE, SPREAD, SPREAD_AT_LEAST_ONCE, SLOW, FAST, DRAIN, APPLICATION],
     &[TRACED, TRACED_BATCHES, BATCHES, NEAR_POSTGRES_BATCHES, FAR_POSTGRES_BATCHES, NEAR_POSTGRES, FAR_POSTGRES],
-    &[NEAR_KAFKA, FAR_KAFKA, NEAR_KAFKA_BATCHES, FAR_KAFKA_BATCHES],
+    &[NEAR_KAFKA, FAR_KAFKA, FAR_KAFKA_AT_LEAST_ONCE, NEAR_KAFKA_BATCHES, FAR_KAFKA_BATCHES],
     &[REPLICATED],
 ];
 
@@ -116,6 +116,12 @@ pub(super) const FAR_KAFKA: Load = Load {
     groups: &[Group::RemoteKafka],
     setup: Setup::RemoteKafka(ROUND_TRIP),
     ..TRACED
+};
+pub(super) const FAR_KAFKA_AT_LEAST_ONCE: Load = Load {
+    name: "commit to consumer, 2 ms to Kafka, at least once",
+    delivery: Delivery::AtLeastOnce,
+    peers: &[],
+    ..FAR_KAFKA
 };
 pub(super) const NEAR_KAFKA: Load = Load {
     name: "commit to consumer, 0 ms to Kafka",

@@ -1,9 +1,9 @@
 //! The comparison's table: pillion's medians, those of a baseline, their ratio, and the spread of the rounds.
 
 use super::loads::{
-    APPLICATION, AT_LEAST_ONCE, BATCHES, DRAIN, FAR_KAFKA, FAR_KAFKA_BATCHES, FAR_POSTGRES, FAR_POSTGRES_BATCHES, FAST,
-    NEAR_KAFKA, NEAR_KAFKA_BATCHES, NEAR_POSTGRES, NEAR_POSTGRES_BATCHES, REPLICATED, SLOW, SPREAD,
-    SPREAD_AT_LEAST_ONCE, STEADY, TRACED, TRACED_BATCHES,
+    APPLICATION, AT_LEAST_ONCE, BATCHES, DRAIN, FAR_KAFKA, FAR_KAFKA_AT_LEAST_ONCE, FAR_KAFKA_BATCHES, FAR_POSTGRES,
+    FAR_POSTGRES_BATCHES, FAST, NEAR_KAFKA, NEAR_KAFKA_BATCHES, NEAR_POSTGRES, NEAR_POSTGRES_BATCHES, REPLICATED, SLOW,
+    SPREAD, SPREAD_AT_LEAST_ONCE, STEADY, TRACED, TRACED_BATCHES,
 };
 use super::{BULK_SYNCED, BULK_UNSYNCED, FETCH, FETCH_ON_REQUEST, PACED, ROUNDTRIP, SAGA, SINGLE};
 use crate::figures::number;
@@ -67,6 +67,7 @@ const LINES: &[(&str, &[Figure<'_>], Baseline)] = &[
     (FAR_POSTGRES_BATCHES.name, &ROWS, Baseline::Own(BATCHES.name, "loopback")),
     (FAR_KAFKA.name, &LATENCY, TUNED),
     (FAR_KAFKA.name, &LATENCY, Baseline::Own(NEAR_KAFKA.name, "proxy without delay")),
+    (FAR_KAFKA.name, &LATENCY, Baseline::Own(FAR_KAFKA_AT_LEAST_ONCE.name, "at least once")),
     (FAR_KAFKA.name, &REQUESTS, Baseline::None),
     (FAR_KAFKA_BATCHES.name, &ROWS, TUNED),
     (FAR_KAFKA_BATCHES.name, &ROWS, Baseline::Own(NEAR_KAFKA_BATCHES.name, "proxy without delay")),
