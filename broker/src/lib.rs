@@ -1,7 +1,7 @@
 //! The broker: accept → frame → dispatch → handler → partition → log.
 //!
 //! It knows nothing of Postgres or of the connector, which speaks Kafka's protocol to it like any client.
-//! ARCHITECTURE.md gives the order of the modules; each imports only from those below it.
+//! docs/contributing/modules.md gives the order of the modules; each imports only from those below it.
 
 mod accounting;
 mod api;

@@ -2,6 +2,8 @@
 
 Each fact is something that a caller may rely on, so a compatible change only adds facts. `exhaustive{N}` means that a
 caller can name all N fields or variants: one more replaces that fact, and is therefore a break.
+
+A parser of the sources would miss generated items and auto traits, which the JSON has.
 """
 
 import re

@@ -344,6 +344,7 @@ impl Machine {
     }
 
     /// Lets a follower discard its failed logs, once the row says that it has lost data.
+    /// Until a healthy leader has recorded that, this member's copy might be the best one.
     fn rebuild(&mut self, actions: &mut Vec<Action>) {
         let (Some(at), Some(failure)) = (self.facts.situation(), self.facts.failure) else { return };
         let is_recorded = at.row.failures.get(&at.node_id()) == Some(&failure) && !at.row.is_electable(at.node_id());

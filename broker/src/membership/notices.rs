@@ -2,6 +2,9 @@
 //!
 //! A copy of the database has the members' addresses and their secret, so a peer's word is not enough. Notices change
 //! neither the row nor its version, and the next swap removes them.
+//!
+//! The system identifier is no proof either, because a copy may have the same one. The version stays because raising it
+//! could make a rolled-back row look new.
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -3,6 +3,9 @@
 //! Every in-sync member has acknowledged every committed record, so one intact member among those compared is enough.
 //! That is certain once a verified one, or all of them, have been compared. If one stays away, the recovery needs
 //! two that show no damage, and assumes that not both have gone back. Kafka's KIP-966 has a similar recovery.
+//!
+//! Recovery follows the election, because only then have the donors stopped acknowledging to the old leader. A verified
+//! member skips it, so an ordinary failover compares nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,6 +3,8 @@
 //! A partition is queued either here or with the sync threads, never both. Whatever the journal cannot take goes to the
 //! sync threads, so a full, failed or missing journal costs only time. A checkpoint syncs every partition that has
 //! entries and then resets the journal, which takes no entries meanwhile.
+//!
+//! The journal needs only one region, because partitions can sync by themselves during a checkpoint.
 
 mod group;
 mod round;

@@ -3,6 +3,9 @@
 //! Invariants: on the leader, an offset is committed once the leader and every awaited follower have synced it. A
 //! follower's fetch position counts as an acknowledgement only if its leader epochs agree with the leader's. A follower
 //! truncates below a high watermark that it has seen only after an unclean election.
+//!
+//! Each member compacts its own logs, and only the leader moves log starts. A follower whose log ends below the
+//! leader's start or cleaned offset could miss tombstones and markers, so it copies that log again.
 
 mod followers;
 mod following;

@@ -1,4 +1,7 @@
 //! A partition's group commit, run by a sync thread.
+//!
+//! A failed sync is never retried, because the page cache no longer shows what is on the disk. The partition goes
+//! offline and records how far it is durable, and the next start truncates the log there.
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -2,6 +2,8 @@
 //!
 //! A copy is created before the backup's cut. The slot is never confirmed past what the broker has stored, so the copy
 //! has everything that the backup lacks. Only the process that streams from the slot creates and drops copies.
+//!
+//! Delaying the slot's own confirmations would also retain the WAL, but PostgreSQL's shutdown would then wait for them.
 
 mod copies;
 mod error;

@@ -2,6 +2,10 @@
 //!
 //! Every commit carries one for each table, so it consists of hashes. Columns, enum labels and partitions may be added
 //! without harm. Their counts are therefore stored too, and a comparison hashes only as many of the oldest.
+//!
+//! Comparing fingerprints detects the changes that the WAL does not carry. An event trigger could report them, but only
+//! a superuser can create one. A difference makes the table stale, and a snapshot followed by deletes brings its topic
+//! up to date.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;

@@ -16,6 +16,8 @@ use crate::postgres::{Client, ControlError, TableName};
 /// A checksum of the catalog rows that a [`TableSet`] is read from, and the oldest running transaction. Every change
 /// gives a row a new `xmin`. `$1` are the tables, `$2` all members, and `$3` is the publication. They
 /// are unnested because `= any` would parse their text again for each row.
+///
+/// The periodic check compares this checksum, so hundreds of tables are read again only after a change.
 const VERSION: &str = "select coalesce(sum(hashtextextended(version, 0)), 0)::text,
         pg_snapshot_xmin(pg_current_snapshot())::text::int8
     from (

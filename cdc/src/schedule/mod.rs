@@ -2,6 +2,9 @@
 //!
 //! A release is one transaction, so a crash needs no recovery, and the row lock decides between it and a cancellation.
 //! Its failures never stop the connector: the events wait in their table, and the status gives the reason.
+//!
+//! The events need their own table because a due time in the outbox would hold back the slot, and could not be
+//! cancelled in a transaction.
 
 mod plan;
 mod release;

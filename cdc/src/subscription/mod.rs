@@ -2,6 +2,11 @@
 //!
 //! Offsets, remembered ids, waiting events and the handlers' changes are all in one database, so whatever a crash or a
 //! failover loses, it loses together. `schema.sql` has the tables and the handlers' functions.
+//!
+//! Taking an event deletes it. Other workers still see the row until the handler commits, which keeps its key in order
+//! without a lease. A handler records a failure after its rollback, so it needs no savepoint, and errors at commit
+//! count too. Another worker may take the event in between. The failure then waits in a table of its own, so that
+//! recording it never blocks.
 
 mod anchor;
 mod batch;

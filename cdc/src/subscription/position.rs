@@ -3,6 +3,8 @@
 //! An offset alone does not identify a record: a restore, an unclean election or a crash without syncs makes a log reuse
 //! offsets. So reading starts at the last delivered record, whose hash must still match. If it does not, the position
 //! steps back through its checkpoints until one matches, and the remembered ids filter what is read twice.
+//!
+//! Leader epochs cannot replace the hash, because a broker that runs on a copy of the files reuses them.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

@@ -2,7 +2,7 @@
 //!
 //! releases/VERSION.tar.gz holds what a release wrote before it was killed: topics, offsets of a group, transactions that
 //! ended both ways and one that is open, a compacted topic, a log whose start was moved; and `expected/`, what that
-//! release read of it. `make release-data` writes the one of this build; CONTRIBUTING.md says when.
+//! release read of it. `make release-data` writes the one of this build; docs/contributing/releasing.md says when.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -3,6 +3,9 @@
 //! What is changed lies over the filter that the program started with, or was told to reload: it stays until it is taken
 //! back or the program ends. A logger without a level of its own has that of the longest name that its name begins with,
 //! and at last that of [`ROOT`]. Pure but for [`LEVELS`].
+//!
+//! Logger names are settings, so they must outlive the move of a module. The broker's former names are aliases here,
+//! and the connector's sources name their log targets explicitly.
 
 use std::collections::BTreeMap;
 

@@ -8,6 +8,10 @@
 //! A share partition lives in one partition of `__share_group_state`, whose share partitions form a shard. Locks are
 //! not stored: after a restart, acquired records are available again. With a backoff, a released record is delayed first.
 //! Everything but `coordinator` is pure.
+//!
+//! A record is archived only after its dead letter is synced, so a broken dead-letter topic stalls the partition
+//! instead of losing records. Records are copied with the permissions of the user that configured the topic. A group's
+//! topics change, so that user is stored with its settings and checked at each write.
 
 pub(crate) mod acknowledgement;
 pub(crate) mod coordinator;

@@ -3,6 +3,10 @@
 //! Every change is a record, synced before anyone sees its effect, and replayed at start. The latest record of a key
 //! counts; a null value takes the key away. Keys are text: `topic/NAME`, `broker-config/NODE`, `leader-epoch`,
 //! `producer-ids`. In a replica set, a record takes effect only once it is committed.
+//!
+//! The catalogue is an ordinary log with built-in settings, so the broker has one storage engine and one recovery. A
+//! replica set keeps its topics here too, and not in the arbiter's database, because a restore of that database would
+//! forget them.
 
 mod applied;
 mod backup;

@@ -1,5 +1,8 @@
 //! How many bytes the broker has written and not synced: bounded, for the kernel stops a writer for up to 200 ms
 //! when too many pages are dirty.
+//!
+//! With `log.durability=async`, throughput is limited by the kernel and the disk. `sync_file_range`, direct I/O,
+//! zeroing files in advance and other socket buffer sizes do not improve it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

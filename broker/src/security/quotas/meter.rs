@@ -1,4 +1,6 @@
 //! Charges one request to the quotas of its client.
+//!
+//! `request_percentage` counts only the time that a handler runs on the event loop.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,4 +1,7 @@
 //! The sequence of a member's terms. Changing from one to the next closes and reopens the logs.
+//!
+//! A failover and a restart therefore share one recovery. The price is that a failover takes longer when many
+//! partitions were written recently.
 
 use std::io;
 use std::path::Path;

@@ -3,6 +3,9 @@
 //! While its segment is written to, an index is a file plus the entries that are not in it yet, so that memory stays
 //! small however large the segment is. Sealed, it is mapped into memory when it is first looked into. Entries only
 //! grow, and those in the file never change.
+//!
+//! An index can be rebuilt from its segment, so no append waits for an index's sync. The active index is not mapped,
+//! because writing to a mapped hole on a full disk, or reading a mapping after a truncation, raises SIGBUS.
 
 use std::io;
 use std::sync::{Arc, OnceLock};

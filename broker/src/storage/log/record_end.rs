@@ -1,6 +1,8 @@
 //! Where a log's last record is, not counting transaction markers and aborted records.
 //!
 //! A consumer that has committed this offset has nothing left to read, so its lag is 0.
+//!
+//! The position is tracked in memory, so that computing a consumer's lag needs no read.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -1,6 +1,9 @@
 //! Builds a log from the bytes of its segments, with its indexes, producers and leader epochs, in one pass.
 //!
 //! Framing and offsets are checked, and checksums are left to the caller. The caller also syncs the whole disk afterwards.
+//!
+//! The indexes are built while the bytes are written, because leaving them to recovery would read every log a second
+//! time.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;

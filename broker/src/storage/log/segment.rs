@@ -2,6 +2,9 @@
 //!
 //! Its file is opened when it is needed. Clones are cheap views of what the segment held when they were made: a
 //! reader takes one out of the partition's lock and waits for the disk without it.
+//!
+//! The active file is preallocated, because a sync within a file's length is faster than one that grows the file. A
+//! roll or a clean stop trims the zeroes.
 
 use std::io::{self, IoSlice};
 use std::sync::Arc;

@@ -3,6 +3,9 @@
 //! ```text
 //!   publish ─▶ unit ─▶ commit ─▶ in flight ─▶ settle ─▶ committed progress
 //! ```
+//!
+//! With exactly-once delivery, a row needs no acknowledgement of its own, because the transaction's outcome covers it.
+//! Rows are sent one at a time only to find a record that the cluster has refused.
 
 use std::collections::BTreeSet;
 use std::error::Error;

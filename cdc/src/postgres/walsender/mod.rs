@@ -6,6 +6,9 @@
 //!
 //! PostgreSQL documentation, "Streaming Replication Protocol" and "Message Formats". Requests are encoded, and passwords
 //! proved, by `postgres-protocol`. Invariant: a length from outside is held against a bound before memory is taken for it.
+//!
+//! We implement the protocol because read-ahead must be bounded in bytes. `pgwire-replication` bounds it in messages,
+//! ends the stream at a large one, and sends no final status.
 
 mod authentication;
 mod error;
@@ -36,6 +39,7 @@ use socket::Socket;
 pub(crate) use stream::{Decoding, OversizedChange, ReplicationEvent, StreamControl, WalStream};
 
 /// Text of values as the router expects it, whatever the server's or the role's settings are.
+/// `lc_monetary` is not set, because that would change the amounts of currencies that do not have two decimals.
 const SESSION_OPTIONS: &str =
     "-c datestyle=ISO -c intervalstyle=postgres -c timezone=UTC -c bytea_output=hex -c extra_float_digits=1";
 

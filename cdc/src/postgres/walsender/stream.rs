@@ -58,6 +58,7 @@ pub(crate) enum ReplicationEvent {
 }
 
 /// A change that is read only once this is dropped, so that the parts which its records do not need never reach memory.
+/// The read waits for the change's handler, because only the handler knows which columns are truncated or excluded.
 #[derive(Debug, Clone)]
 pub(crate) struct OversizedChange {
     pub(crate) relation_id: u32,

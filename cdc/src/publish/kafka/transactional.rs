@@ -1,6 +1,10 @@
 //! Exactly once: every commit is a Kafka transaction that holds the records and the progress record.
 //!
 //! Invariant: whoever takes over has first fenced the producer before it, so that the progress it then reads is final.
+//!
+//! On pillion's broker, a small commit usually costs three syncs however many partitions it touches: one for the added
+//! partitions, the rows and the progress, one for the decision, and one for the markers. Records are gathered
+//! before they are sent, so that a few rows leave together with their progress record.
 
 use std::sync::Arc;
 use std::time::Instant;

@@ -6,6 +6,9 @@
 //!
 //! It runs on a thread of its own, because sorting blocks on temporary files. No key is handed over before the whole topic
 //! is known to allow deletes.
+//!
+//! The topic is the only list of the published keys. A record's age is the commit LSN in its `id` header, so the stored
+//! state needs neither keys nor offsets.
 
 use std::sync::Arc;
 

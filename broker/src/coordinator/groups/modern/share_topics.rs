@@ -5,6 +5,8 @@
 //!
 //! The group reserves a partition's memory before it assigns the partition, and lists it once it has state. A topic that
 //! is created after the group subscribed to or listed its name is listed without partitions, so all of them are new.
+//!
+//! The memory is reserved first because a start offset that is stored late would skip records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,6 +2,10 @@
 //!
 //! Called once the transaction's fate is durable. Partitions of topics that are gone need no marker. Where one cannot be
 //! written, the shard is told so, and asks again later; a partition that has its marker then is passed over.
+//!
+//! Unlike in Kafka, `read_committed` consumers see a commit as soon as its markers are appended. The records and the
+//! decision are already durable, and a start writes a lost marker again. The response to EndTxn, aborts, an
+//! administrator's markers and compaction all wait for the markers' sync.
 
 use std::sync::Arc;
 
