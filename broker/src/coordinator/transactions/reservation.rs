@@ -20,6 +20,8 @@ use super::event::TopicPartition;
 
 /// The additions that a transaction writes before its first reservation. Each further one takes twice as many.
 const FIRST_AFTER: u32 = 32;
+/// Every record repeats the reservation, so it is dropped after this many records in a row that it did not save.
+const MISSES_MAX: u32 = 4;
 
 /// The reserved partitions of one open transaction. None of them has been added.
 #[derive(Debug, Default)]
@@ -30,6 +32,8 @@ pub(super) struct Reservation {
     /// The additions written so far, and before the last reservation.
     writes: u32,
     writes_before: u32,
+    /// The additions written since a reserved partition was last added.
+    misses: u32,
 }
 
 impl Reservation {
@@ -41,18 +45,24 @@ impl Reservation {
 
     /// Replaces the partitions. They take effect with the next record.
     pub(super) fn replace(&mut self, partitions: BTreeSet<TopicPartition>) {
-        *self = Self { partitions, number: None, writes: self.writes, writes_before: self.writes };
+        *self = Self { partitions, number: None, writes: self.writes, writes_before: self.writes, misses: 0 };
     }
 
     /// Notes the record of an addition.
     pub(super) fn written(&mut self, number: u64) {
         self.number.get_or_insert(number);
         self.writes = self.writes.saturating_add(1);
+        self.misses = self.misses.saturating_add(1);
+        if self.misses > MISSES_MAX {
+            self.partitions.clear();
+        }
     }
 
     /// Removes a partition, and returns the number of a record that lists it, if there is one.
     pub(super) fn take(&mut self, partition: &TopicPartition) -> Option<u64> {
-        self.partitions.take(partition).and(self.number)
+        self.partitions.take(partition)?;
+        self.misses = 0;
+        self.number
     }
 
     /// Whether a record lists this partition as reserved.

@@ -79,6 +79,20 @@ fn the_coordinators_log_grows_no_faster_than_the_topics_that_a_producer_has_used
     assert!(many <= 5 * few, "{few} and {many} bytes");
 }
 
+#[test]
+fn an_unused_reservation_is_not_repeated_for_each_new_topic() {
+    let [narrow, wide] = [1, 500].map(|partitions| {
+        let machine = Machine::new(&[]);
+        let mut producer = Producer::new(&machine, false);
+        let topics = (0..100).map(|index| (format!("t{index:03}"), 0));
+        for (topic, _) in topics.clone() {
+            create_topic(&mut producer.client, &topic, if topic == "t000" { partitions } else { 1 }, &[]);
+        }
+        producer.cost(topics)
+    });
+    assert!(2 * wide <= 3 * narrow, "{narrow} and {wide} bytes");
+}
+
 /// An open transaction in 40 of a topic's 50 partitions.
 fn begin(is_classic: bool) -> (Machine, Producer) {
     let machine = Machine::new(&[]);
