@@ -16,9 +16,9 @@ use super::settings::ExportSettings;
 const ITEM_BYTES: usize = 4 << 10;
 /// The byte limit of short queues, and of the default one.
 const QUEUE_BYTES_MIN: usize = 8 << 20;
-/// Each exported item lets producers wait this long for room. A collector that takes 40,000 items per second therefore
-/// gets all of a burst. A slower one loses items instead of holding up events, and a failed one earns no wait.
-const WAIT_PER_ITEM: Duration = Duration::from_micros(25);
+/// Each exported item lets producers wait this long for room, which bounds what a collector can add to an event's cost.
+/// One that takes 100,000 items per second gets all of a burst, a slower one loses some, and a failed one earns no wait.
+const WAIT_PER_ITEM: Duration = Duration::from_micros(10);
 /// The most waiting time that can be saved up.
 const WAIT_MAX: Duration = Duration::from_millis(100);
 
