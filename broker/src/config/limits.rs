@@ -1,4 +1,4 @@
-//! The limits that follow from the memory budget. docs/limits.md lists them.
+//! The limits that follow from the memory budget. docs/contributing/memory.md lists them.
 //!
 //! A derived limit only ever lowers a default, and an explicit setting takes precedence over it.
 

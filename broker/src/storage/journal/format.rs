@@ -1,4 +1,4 @@
-//! The journal's bytes, as docs/storage.md describes them. Integers are big-endian.
+//! The journal's bytes, as docs/contributing/formats.md describes them. Integers are big-endian.
 
 use std::io;
 
