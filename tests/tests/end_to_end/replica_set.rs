@@ -298,3 +298,34 @@ async fn a_secured_followers_console_names_the_leaders_host() -> Result<()> {
     let outcome = link_to_leader(&mut set).await;
     set.finish(outcome).await
 }
+
+async fn capture_many_tables(set: &mut Set) -> Result<()> {
+    let client = set.postgres.connect().await?;
+    let tables: Vec<_> = (0..400).map(|n| format!("CREATE TABLE t{n} (id serial PRIMARY KEY)")).collect();
+    client.batch_execute(&tables.join(";")).await?;
+    let flags = ["--capture=tables", r"--table=public\.t\d+", "--set=snapshot.mode=no_data"].map(str::to_owned);
+    for id in [0, 1] {
+        set.start_member(id, &flags).await?;
+        set.leader().await?;
+    }
+    let leader = set.node(set.leader().await?)?;
+    leader.until_ready().await?;
+    for count in 1..=3 {
+        client.batch_execute("INSERT INTO t0 DEFAULT VALUES").await?;
+        leader.cli(&format!("consume pillion.public.t0 --read-committed --wait --count {count}")).succeed().await?;
+    }
+    let topics = leader.cli("topic list --internal").succeed().await?;
+    let progress =
+        topics.split_whitespace().find(|word| word.starts_with("__pillion-progress-")).context("no topic")?;
+    let sizes = leader.cli(r"consume --read-committed -e --format=%S\n").arg(progress).succeed().await?;
+    let sizes: Vec<usize> = sizes.lines().map(str::parse).collect::<Result<_, _>>()?;
+    ensure!(sizes.len() >= 3 && sizes.iter().rev().take(3).all(|size| *size > 16 << 10), "{sizes:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_writes_whole_progress_records_that_an_earlier_release_can_continue_from() -> Result<()> {
+    let mut set = Set::new().await?;
+    let outcome = capture_many_tables(&mut set).await;
+    set.finish(outcome).await
+}

@@ -48,6 +48,8 @@ pub(super) struct Transactions {
     key: Bytes,
     /// Its commit may be in flight. If that fails, the later ones fail too, and this producer is dropped.
     base: Option<delta::Base>,
+    /// False in a replica set, whose next leader may be an earlier release that cannot read them.
+    writes_deltas: bool,
     progress: Option<Progress>,
     /// [`Publisher::other_system`](crate::publish::Publisher::other_system).
     pub(super) other_system: Option<String>,
@@ -100,6 +102,7 @@ impl Transactions {
             topic: topic.into(),
             key,
             base: None,
+            writes_deltas: cluster.config.kafka.leadership.is_none(),
             progress,
             other_system,
             commit_time,
@@ -181,7 +184,7 @@ impl Transactions {
         let (value, headers) = (progress::encode(progress), with_commit_time(headers, self.commit_time));
         let (key, stored, base) = match self.base.take().and_then(|mut base| Some((base.delta(progress)?, base))) {
             Some((stored, base)) => ([&self.key, delta::KEY_SUFFIX].concat().into(), stored, Some(base)),
-            None => (self.key.clone(), value.clone(), delta::Base::of(progress)),
+            None => (self.key.clone(), value.clone(), self.writes_deltas.then(|| delta::Base::of(progress)).flatten()),
         };
         self.gathered.push((progress_record(self.topic.clone(), &key, stored, headers), None));
         self.flush().await?;
