@@ -183,7 +183,7 @@ pub(crate) async fn auto_init(
 }
 
 /// The key of an advisory lock that is held while a database is set up: `pillion` in hexadecimal.
-const LOCK: &str = "x'70696c6c696f6e'::bigint";
+pub(crate) const LOCK: &str = "x'70696c6c696f6e'::bigint";
 
 /// One after another, and no two connectors at once: `CREATE … IF NOT EXISTS` fails beside itself. The lock ends with
 /// each statement's transaction, so none is left behind in a pooler's connection.

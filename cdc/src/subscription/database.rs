@@ -124,7 +124,8 @@ impl<'a> Database<'a> {
     }
 
     async fn create(&self, sql: &str) -> Result<()> {
-        let statements = format!("SELECT pg_advisory_xact_lock(hashtext('pillion subscription')); {sql}");
+        // A connector may be creating the same schema.
+        let statements = format!("SELECT pg_advisory_xact_lock({}); {sql}", crate::setup::LOCK);
         self.value(&statements).await.map_err(|error| match error {
             Fatal(reason) => Fatal(format!(
                 "cannot create {}: {reason}. Use a role that may create tables there, and a name that no other table has",

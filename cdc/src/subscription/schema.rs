@@ -23,9 +23,10 @@ pub fn init_sql(table: &TableName, role: Option<&str>, worker_role: Option<&str>
         sql = sql.replace(&format!("{{index{suffix}}}"), &identifier(&format!("{}{suffix}", table.name)));
     }
     if table.schema != "public" {
-        // IF NOT EXISTS would need the privilege to create schemas even if this one exists.
+        // IF NOT EXISTS would need the privilege to create schemas even if this one exists. `to_regnamespace` could miss
+        // a schema that was created during the wait for a lock.
         let schema = identifier(&table.schema);
-        let is_missing = format!("to_regnamespace({}) IS NULL", literal(&schema));
+        let is_missing = format!("NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = {})", literal(&table.schema));
         sql = format!("DO $$ BEGIN IF {is_missing} THEN CREATE SCHEMA {schema}; END IF; END $$;\n\n{sql}");
     }
     for (role, example, is_worker) in [(role, "pillion", false), (worker_role, "worker", true)] {

@@ -31,6 +31,21 @@ async fn a_missing_table_and_a_missing_privilege_are_explained_and_then_delivery
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn auto_init_waits_for_a_connector_that_creates_the_same_schema() -> Result<()> {
+    let scene = Scene::start().await?;
+    let connector = scene.postgres.connect().await?;
+    connector.batch_execute("BEGIN; SELECT pg_advisory_xact_lock(x'70696c6c696f6e'::int8); CREATE SCHEMA shop").await?;
+    let running = scene.subscribe(&["on.failure=stop", "auto.init=true", "table=shop.received"])?;
+    scene.until("SELECT locktype FROM pg_locks WHERE NOT granted", "advisory").await?;
+    connector.batch_execute("COMMIT").await?;
+    scene.until("SELECT relname FROM pg_class WHERE relname = 'received'", "received").await?;
+    scene.produce("a").await?;
+    scene.until("SELECT payload FROM shop.received", "a").await?;
+    assert!(!running.log().contains("duplicate key"));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn tables_of_another_subscription_or_format_or_purpose_are_refused() -> Result<()> {
     let scene = Scene::start().await?;
     for (statement, table, expected) in [
