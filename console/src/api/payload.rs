@@ -158,6 +158,10 @@ impl Preview {
         }
     }
 
+    pub(super) fn is_tombstone(&self) -> bool {
+        self.value.is_none()
+    }
+
     pub(super) fn change(&self) -> Option<Change> {
         Change::parse(self.value.as_ref()?.whole_text()?, self.field_bytes_max)
     }

@@ -33,6 +33,17 @@ async fn a_timeline_follows_the_acls() {
 }
 
 #[tokio::test]
+async fn a_timeline_names_a_tombstone() {
+    let scene = Scene::new(&[]).await;
+    scene.topic("orders", 1, &[]).await;
+    let record = ProducerRecord { topic: "orders".into(), key: Some("42".into()), ..ProducerRecord::default() };
+    scene.client.producer(ProducerConfig::default()).send(record).await.unwrap().await.unwrap();
+    let found = scene.get("/api/timeline?q=42").await.json();
+    assert!(found["events"][0].to_string().contains(r#""tombstone""#), "{found}");
+    scene.stop().await;
+}
+
+#[tokio::test]
 async fn a_timeline_reports_an_open_transaction_and_skips_an_aborted_one() {
     let scene = Scene::new(&[]).await;
     scene.topic("orders", 1, &[]).await;
