@@ -95,7 +95,9 @@ impl Replay {
                     Ok(done) => {
                         let letter = Letter(&one.record);
                         let what = letter.event_id().unwrap_or(letter.group().map_or("a row", |_| "a record"));
-                        let line = format!("{done} {what} of {} at {place}", letter.origin().unwrap_or(topic));
+                        // After a topic's name, a bare position would read as the new record's.
+                        let source = if letter.group().is_some() { "from dead letter" } else { "at" };
+                        let line = format!("{done} {what} of {} {source} {place}", letter.origin().unwrap_or(topic));
                         report.done(&line, json!({ "place": place, "id": one.id(), "done": done }))?;
                     }
                     Err(error) => {
