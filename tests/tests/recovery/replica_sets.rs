@@ -1,7 +1,8 @@
 //! Replica sets of earlier releases, started by this build: `make test-upgrade`.
 //!
 //! replica_sets/VERSION.tar.gz holds the directories of three members that were killed, their settings and their row. They have
-//! users, ACLs, a quota, a consumer group, a share group and a table connector's progress. `write_replica_set.py` writes it.
+//! users, ACLs, a quota, a consumer group, a share group and a table connector's progress, and since 0.2.0 dead letters'
+//! states. `write_replica_set.py` writes it.
 
 use std::fs;
 use std::os::unix::fs::{FileExt, MetadataExt};

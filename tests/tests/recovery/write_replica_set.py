@@ -3,6 +3,7 @@
 import json
 import sys
 import tarfile
+from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -46,7 +47,20 @@ READS = [
     "quota list --json",
     "group describe readers --json",
     "group describe workers --json",
+    "dead-letter list --topic dlq.jobs --json",
 ]
+
+
+def write_dead_letters(pillion: Callable[..., str]) -> None:
+    """Leaves one dismissed and one open dead letter."""
+    pillion("topic create jobs --partitions 1")
+    pillion("topic create dlq.jobs --partitions 1 --config errors.deadletterqueue.group.enable=true")
+    pillion("produce jobs", "1\n2\n")
+    settings = "--set share.auto.offset.reset=earliest --set errors.deadletterqueue.topic.name=dlq.jobs"
+    pillion(f"group config rejecters {settings}")
+    pillion("consume jobs --share-group rejecters --count 2 --ack reject")
+    pillion("consume dlq.jobs --count 2")
+    pillion("dead-letter dismiss 0:0 --topic dlq.jobs")
 
 
 def write(program: str, folder: Path, processes: ExitStack) -> Path:
@@ -102,6 +116,7 @@ def write(program: str, folder: Path, processes: ExitStack) -> Path:
     pillion("consume orders --group readers --count 4")
     pillion("group config workers --set share.auto.offset.reset=earliest")
     pillion("consume orders --share-group workers --count 2")
+    write_dead_letters(pillion)
     streamed = postgres.query("INSERT INTO customers VALUES (2, 'streamed') RETURNING pg_current_wal_insert_lsn()")
     pillion("consume pillion.public.customers --read-committed --count 2")
     confirmed = f"SELECT 1 FROM pg_replication_slots WHERE confirmed_flush_lsn > '{streamed[0][0]}'"
