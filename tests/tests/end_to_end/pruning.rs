@@ -126,6 +126,35 @@ async fn the_command_keeps_the_rows_of_open_letters_and_other_slots() -> Result<
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_command_keeps_the_rows_of_more_open_letters_than_it_can_list() -> Result<()> {
+    let outbox = Outbox::new().await?;
+    let run = outbox.server(&["on.error=dead-letter"]).start().await?;
+    let bad = "ALTER TABLE outbox ALTER id TYPE text;
+        INSERT INTO outbox (id, aggregatetype, aggregateid, type, created_at)
+        SELECT repeat('é', 500) || n, 'bad name', 'bad', 'T', '2000-01-01' FROM generate_series(1, 600) n";
+    outbox.sql.batch_execute(bad).await?;
+    outbox.insert_old("order", "good").await?;
+    assert_eq!(outbox.prune(&run).await?, "");
+    assert_eq!(outbox.keys().await?, ["bad"; 600].join(" "));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_keeps_the_rows_from_before_the_publication() -> Result<()> {
+    let outbox = Outbox::new().await?;
+    outbox.sql.batch_execute("ALTER PUBLICATION pillion_outbox DROP TABLE outbox").await?;
+    outbox.insert_old("order", "early").await?;
+    outbox.sql.batch_execute("ALTER PUBLICATION pillion_outbox ADD TABLE outbox").await?;
+    outbox.insert_old("order", "good").await?;
+    let run = outbox.server(&[RETENTION]).start().await?;
+    until_reported(&run, "before public.outbox joined the publication").await?;
+    assert_eq!(outbox.keys().await?, "early");
+    outbox.prune(&run).await?;
+    assert_eq!(outbox.keys().await?, "");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn retention_waits_for_the_connectors_of_other_processes() -> Result<()> {
     let outbox = Outbox::new().await?;
     let run = outbox.server(&[RETENTION]).start().await?;

@@ -6,22 +6,20 @@ use pillion_client::{AclOperation, Client};
 use pillion_trace_context::causes;
 use thiserror::Error;
 
+use super::id_set::IdSet;
 use super::{PruneError, PruneOptions, Rule, in_transaction};
 use crate::admin::coverage::{Coverage, precedes};
 use crate::admin::dead_letter::DeadLetter;
 use crate::admin::letters::{LetterError, access, each_open};
 use crate::admin::row_time;
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, OutboxTable};
 use crate::config::ConnectorConfig;
-use crate::postgres::quoting::{identifier, literal};
+use crate::postgres::quoting::{array, identifier, literal};
 use crate::postgres::{Control, ControlError};
 use crate::progress::SourceName;
 use crate::publish::KafkaCluster;
 use crate::source::polling::identity;
 use crate::source::polling::window::Origin;
-
-/// The most bytes of open letters' ids in a statement.
-const OPEN_ID_BYTES_MAX: usize = 512 << 10;
 
 /// The other logical slots of the database, without the copies for backups. A slot's `catalog_xmin` is a transaction
 /// before which it has confirmed everything. An invalidated slot has none.
@@ -35,8 +33,6 @@ pub(super) enum HoldError {
     Prune(#[from] PruneError),
     #[error(transparent)]
     Cluster(#[from] LetterError),
-    #[error("too many dead letters are open to keep their rows, so nothing was removed. Replay or dismiss them")]
-    TooManyLetters,
 }
 
 impl From<ControlError> for HoldError {
@@ -75,6 +71,24 @@ impl<'a> Holds<'a> {
             self.notes.push(format!("old rows are kept because {reason}"));
         }
         self.require(may_go);
+        Ok(())
+    }
+
+    /// Keeps the rows that were written before their table joined the publication, which the stream never had.
+    pub(super) async fn add_earlier_rows(&mut self) -> Result<(), PruneError> {
+        let hold = |table: &OutboxTable| {
+            let is_earlier = precedes(table.root().published.as_ref()?.added_by?);
+            let leaves = literal(&array(table.leaves().map(|leaf| leaf.oid)));
+            let reason = format!(
+                "they were written before {} joined the publication. Find the unpublished ones with `pillion outbox audit \
+                 --since all`, then run `pillion outbox prune` once",
+                table.name()
+            );
+            Some((format!("not (tableoid = any({leaves}::oid[]) and {is_earlier})"), reason))
+        };
+        for (may_go, reason) in Vec::from_iter(self.catalog.tables.iter().filter_map(hold)) {
+            self.add(&may_go, reason).await?;
+        }
         Ok(())
     }
 
@@ -147,21 +161,17 @@ impl<'a> Holds<'a> {
 
     /// Keeps the rows of a connector's open letters. Call it last, so that every row that may go has its letter by now.
     pub(super) async fn add_letters(&mut self, client: &Client, config: &ConnectorConfig) -> Result<(), HoldError> {
-        let (column, mut ids) = (&config.router.event_id, String::new());
+        let (column, mut ids) = (&config.router.event_id, IdSet::default());
         let denial = each_open(client, config, |letter| {
             // The header may have the id in another form than PostgreSQL's text.
             let row = letter.0.value.as_ref().and_then(|value| DeadLetter::read(value).ok()?.row);
             let id = row.as_ref().and_then(|row| row.get(column)?.as_str()).or(letter.event_id());
-            if let Some(id) = id.filter(|_| ids.len() <= OPEN_ID_BYTES_MAX) {
-                ids += &format!(",{}", literal(&id.replace('\0', "")));
+            if let Some(id) = id {
+                ids.insert(id);
             }
         })
         .await?;
-        if ids.len() > OPEN_ID_BYTES_MAX {
-            return Err(denial.map_or(HoldError::TooManyLetters, |reason| LetterError::Forbidden(reason).into()));
-        }
-        let Some(ids) = ids.strip_prefix(',') else { return Ok(()) };
-        let may_go = format!("({}::text not in ({ids})) is true", identifier(column));
+        let Some(may_go) = ids.excludes(&format!("{}::text", identifier(column))) else { return Ok(()) };
         match denial {
             Some(reason) => self.add(&may_go, reason).await?,
             None => self.require(&may_go),

@@ -11,6 +11,7 @@
 //! is done, and running it again goes on.
 
 mod holds;
+mod id_set;
 pub(crate) mod retention;
 mod rows;
 mod whole_partitions;

@@ -14,7 +14,7 @@ use super::{PruneOptions, Pruned, prepare, prune_tables};
 use crate::admin::coverage::Coverage;
 use crate::admin::letters::{self, LetterError, access};
 use crate::admin::outbox_only::shared_outboxes;
-use crate::config::{ConnectorConfig, OnError, SourceMode};
+use crate::config::{ConnectorConfig, OnError, SnapshotMode, SourceMode};
 
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -51,6 +51,9 @@ pub async fn prune_expired(
     if backup_age.is_none() {
         let reason = "there is no backup yet. Run `pillion backup now`, which reports any error";
         holds.add("false", reason.to_owned()).await.map_err(text)?;
+    }
+    if (config.source_options.mode, config.source_options.snapshot) == (SourceMode::Replication, SnapshotMode::Never) {
+        holds.add_earlier_rows().await.map_err(text)?;
     }
     holds.add_slots(&options).await.map_err(text)?;
     // The process's own pollers may publish to another cluster.
