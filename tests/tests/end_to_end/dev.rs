@@ -11,6 +11,9 @@ use tokio_postgres::Client;
 const OUTBOX: &str =
     "create table outbox (id uuid primary key, aggregatetype text, aggregateid text, type text, payload bytea);";
 const RESET: &str = "drop schema public cascade; create schema public;";
+/// The first query of Prisma's schema engine.
+const PRISMA: &str =
+    "SELECT EXISTS(SELECT 1 FROM pg_namespace WHERE nspname = $1), version(), current_setting('server_version_num')";
 
 pub(super) struct Dev {
     running: Running,
@@ -244,8 +247,7 @@ async fn alembic_and_prisma_find_only_the_developers_tables() -> Result<()> {
     assert!(list("pg_table_is_visible(oid)").await?.contains("outbox"));
     assert_eq!(dev.received_after_timer().await?, "t");
 
-    let prisma = "SELECT EXISTS(SELECT 1 FROM pg_namespace WHERE nspname = $1), version(), current_setting('server_version_num')";
-    assert!(dev.client.query_one(prisma, &[&"public"]).await?.get::<_, &str>(1).starts_with("PostgreSQL "));
+    assert!(dev.client.query_one(PRISMA, &[&"public"]).await?.get::<_, &str>(1).starts_with("PostgreSQL "));
     dev.running.log_with("waiting for your migration to create the outbox").await?;
     assert_eq!(list("true").await?, "alembic_version");
     dev.sql(&format!("{RESET} {OUTBOX} {}", event("1"))).await?;
@@ -257,6 +259,33 @@ async fn alembic_and_prisma_find_only_the_developers_tables() -> Result<()> {
         Ok((status.contains("streaming") && !status.contains("connector default")).then_some(()))
     };
     wait_for("a status without problems", has_no_problem).await?;
+    dev.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_prisma_command_that_changes_nothing_leaves_the_tables_and_their_rows() -> Result<()> {
+    let dev = Dev::start("").await?;
+    dev.sql(&event("1")).await?;
+    dev.sql(
+        "insert into scheduled_events (id, aggregatetype, aggregateid, type, deliver_at)
+        values (gen_random_uuid(), 'order', 'p', 'Pending', now() + '1 day')",
+    )
+    .await?;
+    dev.until("select from received_events").await?;
+    let prisma = connect(&dev.url).await?;
+    prisma.batch_execute("begin read only").await?;
+    prisma.query_one(PRISMA, &[&"public"]).await?;
+    prisma.batch_execute("commit").await?;
+    prisma.query_one(PRISMA, &[&"public"]).await?;
+    dev.running.log_with("waiting for your migration to create the outbox").await?;
+    drop(prisma);
+
+    dev.until("select from outbox where aggregateid = '1'").await?;
+    dev.sql("update scheduled_events set deliver_at = now()").await?;
+    dev.until("select from received_events where key = 'p'").await?;
+    dev.sql("select from received_events_take()").await?;
+    assert_eq!(dev.received_after_timer().await?, "pt");
+    assert_eq!(dev.published(3).await?, "1pt");
     dev.stop().await
 }
 

@@ -66,6 +66,11 @@ impl Database {
         Ok(self.client.query_one(query, &[]).await?.try_get(0)?)
     }
 
+    /// Returns or removes the tables that were set aside for Prisma, once it is clear whether it migrates.
+    pub(super) async fn settle(&self) -> Result<()> {
+        Ok(self.client.batch_execute("SELECT information_schema.pillion_dev_settle()").await?)
+    }
+
     /// The copies of the tables that had rows when they gave way to a migration.
     pub(super) async fn replaced_tables(&self) -> Result<Vec<String>> {
         let query = "SELECT ARRAY(SELECT oid::regclass::text FROM pg_class

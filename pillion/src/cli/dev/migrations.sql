@@ -21,7 +21,7 @@ BEGIN
                 EXECUTE format('LOCK %s', it.relation);
                 EXECUTE format('SELECT EXISTS (TABLE %s)', it.relation) INTO has_rows;
                 -- A subscription's other tables hold no events.
-                IF has_rows AND it.name NOT IN (SELECT name || unnest('{_failures,_owner,_offsets,_checkpoints,_ids}'::text[])
+                IF has_rows AND replace(it.name, 'pillion_aside.', 'public.') NOT IN (SELECT name || unnest('{_failures,_owner,_offsets,_checkpoints,_ids}'::text[])
                     FROM pillion_dev_watched WHERE publication IS NULL)
                 THEN
                     CREATE SCHEMA IF NOT EXISTS pillion_replaced;
@@ -112,15 +112,65 @@ BEGIN
 END $$;
 GRANT SELECT ON pillion_dev_provided TO PUBLIC;
 
+-- Moves the provided tables of a schema to another, either all or none.
+CREATE OR REPLACE FUNCTION pillion_dev_move(source name, target name) RETURNS void
+LANGUAGE plpgsql SET search_path = information_schema SET application_name = pillion SET lock_timeout = '10s'
+SET client_min_messages = warning AS $$
+DECLARE
+    it record;
+BEGIN
+    FOR attempt IN 1..5 LOOP
+        BEGIN
+            FOR it IN SELECT * FROM pillion_dev_provided WHERE nspname = source LOOP
+                EXECUTE format('CREATE SCHEMA IF NOT EXISTS %2$I; ALTER TABLE %1$s SET SCHEMA %2$I', it.relation, target);
+                IF to_regprocedure(format('%I.%I(integer)', source, it.relname || '_take')) IS NOT NULL THEN
+                    EXECUTE format('ALTER FUNCTION %I.%I(integer) SET SCHEMA %I', source, it.relname || '_take', target);
+                END IF;
+            END LOOP;
+            RETURN;
+        EXCEPTION
+            WHEN deadlock_detected THEN NULL;
+            WHEN OTHERS THEN
+                RAISE WARNING 'pillion dev cannot move its own tables: %', SQLERRM;
+                RETURN;
+        END;
+    END LOOP;
+END $$;
+
 -- Prisma refuses a schema with any table that its migrations have not created, and nothing can hide one from it. This is
--- the first query of its schema engine.
+-- the first query of its schema engine, whatever the command, so the tables are only set aside.
 CREATE OR REPLACE FUNCTION pg_catalog.version() RETURNS text
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = information_schema AS $$
 BEGIN
-    IF current_query() LIKE 'SELECT EXISTS(SELECT 1 FROM pg_namespace WHERE nspname = $1), version(),%' THEN
-        INSERT INTO pillion_dev_claimed SELECT name, true FROM pillion_dev_provided WHERE nspname = 'public'
+    IF current_query() LIKE 'SELECT EXISTS(SELECT 1 FROM pg_namespace WHERE nspname = $1), version(),%'
+        AND NOT current_setting('transaction_read_only')::boolean
+    THEN
+        -- It is held until Prisma disconnects.
+        PERFORM pg_advisory_lock_shared(hashtext('pillion_aside'));
+        PERFORM pillion_dev_move('public', 'pillion_aside');
+        INSERT INTO pillion_dev_claimed SELECT 'public.' || relname, true FROM pillion_dev_provided WHERE nspname = 'pillion_aside'
         ON CONFLICT (name) DO UPDATE SET is_created = true;
-        PERFORM pillion_dev_remove(ARRAY(SELECT relation FROM pillion_dev_provided WHERE nspname = 'public'));
     END IF;
     RETURN pillion_dev_version();
 END $$;
+
+-- Removes the tables that were set aside if Prisma has created or reset something. Returns them if it has left without that.
+CREATE OR REPLACE FUNCTION pillion_dev_settle() RETURNS void LANGUAGE plpgsql SET search_path = information_schema AS $$
+DECLARE
+    aside oid := to_regnamespace('pillion_aside');
+    home oid := to_regnamespace('public');
+    has_left boolean;
+BEGIN
+    IF aside IS NULL THEN
+        RETURN;
+    END IF;
+    has_left := pg_try_advisory_xact_lock(hashtext('pillion_aside'));
+    IF home IS NULL OR home > aside OR EXISTS (SELECT FROM pg_class WHERE relnamespace = home AND oid > aside) THEN
+        PERFORM pillion_dev_remove(ARRAY(SELECT relation FROM pillion_dev_provided WHERE nspname = 'pillion_aside'));
+    ELSIF has_left THEN
+        PERFORM pillion_dev_move('pillion_aside', 'public');
+        DELETE FROM pillion_dev_claimed WHERE name IN (SELECT name FROM pillion_dev_provided);
+    END IF;
+    PERFORM pillion_dev_try('DROP SCHEMA pillion_aside') WHERE NOT EXISTS (SELECT FROM pg_class WHERE relnamespace = aside);
+END $$;
+SELECT pillion_dev_settle();

@@ -76,6 +76,7 @@ impl Repair {
 
     async fn check(&mut self) -> Result<()> {
         self.database.reconnect_if_closed().await?;
+        self.database.settle().await?;
         let current = self.database.schema_version().await?;
         if current != self.schema.0 {
             self.schema = (current, Instant::now());

@@ -42,7 +42,7 @@ CREATE OR REPLACE VIEW pillion_dev_outboxes AS
     SELECT c.oid::regclass AS relation, publication
     FROM pillion_dev_watched w, pg_class c JOIN pg_namespace n ON n.oid = relnamespace
     WHERE publication IS NOT NULL AND relkind IN ('r', 'p') AND relpersistence = 'p' AND NOT relispartition
-        AND nspname NOT IN ('pg_catalog', 'information_schema', 'pillion_replaced')
+        AND nspname NOT IN ('pg_catalog', 'information_schema', 'pillion_replaced', 'pillion_aside')
         AND pillion_dev_selects(w.name, nspname || '.' || relname);
 
 -- Runs a repair without firing these triggers again. If it fails, it was not needed or the connector reports the problem.
