@@ -49,7 +49,8 @@ class Release:
 
 
 def archive(release: Release) -> Files:
-    files = {"pillion": release.program} | {name: read(name) for name in ("LICENSE", "README.md", "CHANGELOG.md")}
+    documents = ("LICENSE", "README.md", "CHANGELOG.md", "UPGRADING.md")
+    files = {"pillion": release.program} | {name: read(name) for name in documents}
     files |= {"shop": release.shop} if release.shop else {}
     files |= inside("share/man", release.manuals)
     files |= {f"share/pillion.{shell}": script for shell, script in release.completions.items()}
@@ -66,6 +67,7 @@ def deb(release: Release) -> Files:
     changelog = f"pillion ({version}) unstable; urgency=medium\n\n  * See changelog.gz.\n\n -- {MAINTAINER}  {date}\n"
     compressed = inside("man/man1", release.manuals) | {
         "doc/pillion/changelog": read("CHANGELOG.md"),
+        "doc/pillion/UPGRADING.md": read("UPGRADING.md"),
         "doc/pillion/changelog.Debian": changelog.encode(),
     }
     files = {
