@@ -134,7 +134,7 @@ impl Set {
 }
 
 /// Starts a server that the members and their connector cannot tell from their own, which is too large to keep. It has the
-/// same system identifier, OIDs, slot position and row.
+/// same system identifier, OIDs, publication, slot position and membership record.
 async fn recreate_database(files: &Path) -> Result<Server> {
     let (kept, mut postgres) = (read_json(files, "database.json")?, Server::start().await?);
     postgres.stop().await?;
@@ -151,6 +151,7 @@ async fn recreate_database(files: &Path) -> Result<Server> {
     let table: u32 = client.query_one("SELECT 'customers'::regclass::oid", &[]).await?.get(0);
     ensure!(kept["tableOid"] == table, "the table has the OID {table} instead of {}", kept["tableOid"]);
 
+    client.batch_execute("DO $$ BEGIN WHILE txid_current() < 2000 LOOP COMMIT; END LOOP; END $$").await?;
     let (config, url) = (format!("--config={}/member.toml", files.display()), shop_url(&postgres));
     Pillion::new("cdc init --apply").args([config.as_str(), "--postgres", &url]).succeed().await?;
     let skip = "SELECT pg_logical_emit_message(false, 'skip', '') IS NULL OR pg_switch_wal() > $1::text::pg_lsn";

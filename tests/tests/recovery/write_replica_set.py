@@ -77,6 +77,8 @@ def write(program: str, folder: Path, processes: ExitStack) -> Path:
     postgres.url = postgres.url.removesuffix("postgres") + "shop"
     # The test creates its slot on a new server, and can only move it forward to this one's position.
     postgres.query(SCHEMA + "SELECT pg_logical_emit_message(false, 'skip', ''), pg_switch_wal();" * 8)
+    # The connector stores the id of the transaction that creates the publication, so the test skips to the same one.
+    postgres.query("DO $$ BEGIN WHILE txid_current() < 2000 LOOP COMMIT; END LOOP; END $$")
     run([program, "cdc", "init", "--apply", f"--config={kept}/member.toml", f"--postgres={postgres.url}"])
 
     ports, members = free_ports(6), []
