@@ -66,6 +66,8 @@ impl Event {
         let reason = preview.header("__dlq.errors.message").or(preview.header("pillion.dead-letter.reason"));
         let change = preview.change().filter(|_| reason.is_none());
         let summary = change.as_ref().map_or_else(|| preview.value_text(), |change| change.summary.as_str().into());
+        // A share group's dead letter has no value unless the group copies records.
+        let tombstone = (reason.is_none() && preview.is_tombstone()).then_some("tombstone");
         let operation = change.as_ref().map(|change| change.operation);
         Self {
             kind: if reason.is_some() { "dead-letter" } else { "record" },
@@ -75,7 +77,7 @@ impl Event {
             offset: Some(record.offset),
             key: preview.plain_key().as_deref().map(name),
             id: preview.event_id().map(name),
-            event_type: operation.or(preview.event_type()).or(preview.is_tombstone().then_some("tombstone")).map(name),
+            event_type: operation.or(preview.event_type()).or(tombstone).map(name),
             trace_id: preview.trace_id(),
             summary: Some(shortened(&summary, TEXT_BYTES_MAX)),
             error: reason.map(|reason| shortened(reason, TEXT_BYTES_MAX)),
