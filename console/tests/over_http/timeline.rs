@@ -1,4 +1,4 @@
-//! A timeline shows only committed records and only what its user may see, and skips only partitions without the key.
+//! A timeline shows only committed records and only what its user may see, and skips no partition.
 
 use pillion_client::AclOperation::{Describe, Read};
 use pillion_client::AclResourceType::{Group, Topic};
@@ -61,21 +61,18 @@ async fn a_timeline_reports_an_open_transaction_and_skips_an_aborted_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_the_keys_partition_is_searched_if_one_partitioner_explains_every_key() {
+async fn a_lone_record_outside_the_partition_of_its_hash_is_found() {
     let scene = Scene::new(&[]).await;
     let framed = |key| format!(r#"{{"schema":{{"type":"struct"}},"payload":{{"id":{key}}}}}"#);
-    fill(&scene, "java", (0..4_000).map(|key| key.to_string()).map(|key| (java(&key, 4), key))).await;
-    fill(&scene, "librdkafka", (0..4_000).map(|key| key.to_string()).map(|key| (librdkafka(&key), key))).await;
-    fill(&scene, "table", (0..4_000).map(framed).map(|key| (java(&key, 4), key))).await;
+    let keys = || (0..4_000).map(|key| key.to_string());
     // The first match, which proves that the term is a key, is in the first topic's first response.
     fill(&scene, "a", [(0, "2000".to_owned())].into_iter()).await;
+    fill(&scene, "java", keys().map(|key| ((java(&key, 4) + i32::from(key == "2000")) % 4, key))).await;
+    fill(&scene, "librdkafka", keys().map(|key| (librdkafka(&key), key))).await;
+    fill(&scene, "table", (0..4_000).map(framed).map(|key| (java(&key, 4), key))).await;
 
-    let found = scene.get("/api/timeline?q=2000").await.json();
-    let partitions = [java("2000", 4), librdkafka("2000"), java(&framed(2000), 4)];
-    let listed = format!("java-{}, librdkafka-{}, table-{}.", partitions[0], partitions[1], partitions[2]);
-    assert!(found["notes"][0].as_str().unwrap().ends_with(&listed), "{found}");
-    assert!(count(&found) == 4 && found["completeTopics"] == 1 && found["timedOut"] == false, "{found}");
-    assert!(found["scanned"].as_u64().unwrap() < 9_000, "{found}");
+    let found = scene.eventually("/api/timeline?q=2000", |answer| answer.json()["timedOut"] == false).await.json();
+    assert!(count(&found) == 4 && found["completeTopics"] == 4 && found["scanned"] == 12_001, "{found}");
 
     // An id can be in any partition.
     let found = scene.get("/api/timeline?q=event-2000").await.json();

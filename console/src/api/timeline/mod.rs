@@ -41,7 +41,7 @@ const NOTES_MAX: usize = 20;
 pub struct Lookup {
     /// A key, an event id or a trace id.
     pub term: String,
-    /// The topics to search; if empty, all but the internal ones. No partition of a named topic is skipped.
+    /// The topics to search; if empty, all but the internal ones.
     pub topics: Vec<String>,
     /// The time for reading records.
     pub search_time: Duration,

@@ -1,4 +1,4 @@
-//! Infers a key's partition from the keys that a search has read in a topic.
+//! Guesses a key's partition from the keys that a search has read in a topic. The guess only orders the search.
 //!
 //! No metadata says how a topic is partitioned. Clients hash differently, may choose a partition themselves, and hash
 //! the serialized key, so `42` and `{"id":42}` differ. Adding partitions moves keys. Each of these leaves records that
@@ -28,10 +28,9 @@ impl Placement {
         Self { partitions: partitions.max(1) as u32, partitioners: PARTITIONERS.into(), frame: None }
     }
 
-    /// Checks a record, and returns a hash of its key if that fits.
-    pub(super) fn observe(&mut self, partition: i32, record: &Preview) -> Option<u32> {
+    pub(super) fn observe(&mut self, partition: i32, record: &Preview) {
         if self.partitioners.is_empty() || record.is_key_null() {
-            return None;
+            return;
         }
         let key = record.key_text().filter(|key| key.len() <= KEY_BYTES_MAX);
         if self.frame.is_none() {
@@ -40,13 +39,12 @@ impl Placement {
         }
         let Some(key) = key.filter(|key| self.has_frame(key)).map(str::as_bytes) else {
             *self = Self::default();
-            return None;
+            return;
         };
         self.partitioners.retain(|partitioner| partitioner(key, self.partitions) == partition.cast_unsigned());
-        Some(murmur2(key).cast_unsigned())
     }
 
-    /// The partitions that can hold a plain key; none if they are unknown.
+    /// The likely partitions of a plain key; none if they are unknown.
     pub(super) fn partitions_of(&self, plain: &str) -> Vec<i32> {
         let (before, after) = self.frame.clone().unwrap_or_default();
         let key = [&before, plain, &after].concat();

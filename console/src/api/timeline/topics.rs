@@ -1,7 +1,6 @@
 //! Searches all topics from their newest records backwards. They take turns, so a huge one cannot starve the others.
 //!
-//! The key's partition gets more turns than the others. Those are skipped while a single partitioner explains every key
-//! at both ends of all partitions, and in all of the key's partition.
+//! The key's likely partitions get most turns. None is skipped, because a producer can send any record to any partition.
 
 use std::collections::VecDeque;
 use std::ops::ControlFlow;
@@ -23,7 +22,8 @@ use crate::api::payload::IN_LIST;
 use crate::api::scan::{Scanner, Walked, response_bytes, response_bytes_max};
 use crate::memory::Reservation;
 
-/// The key's partition gets at least this many turns for one of another.
+/// The key's partition gets at least this many turns for one of another, and this many times more once a match has shown
+/// that the term is a key.
 const PREFERENCE: usize = 8;
 const PARTITIONS_PER_TURN: usize = 4;
 const TOPICS_LISTED_AT_ONCE: usize = 32;
@@ -51,14 +51,12 @@ pub(super) async fn search(
         listed.iter().map(|topic| Topic { name: topic.name.clone(), ..Topic::default() }).collect();
     let _ = timeout((lookup.search_time / 3).min(TURN_TIME_MAX), list_all(&mut topics, client)).await;
     let (key, limit) = (plain_key(&lookup.term).into_owned(), lookup.limit.min(memory.bytes() / 4 / EVENT_BYTES));
-    let may_skip = lookup.topics.is_empty();
-    let search = Search { scanner, topics, key, is_key: None, may_skip, limit, kept: 0, omitted: 0, scanned: 0 };
+    let search = Search { scanner, topics, key, is_key: None, limit, kept: 0, omitted: 0, scanned: 0 };
     let failed = || vec!["The search was cancelled.".to_owned()];
     let Some(mut search) = search.run((0..listed.len()).collect(), client, memory).await else { return failed() };
     timeline.scanned = search.scanned;
     timeline.timed_out = search.topics.iter().any(|topic| !topic.is_done());
     let mut gaps: Vec<_> = search.topics.iter().map(Topic::gap).collect();
-    let narrowed: Vec<_> = search.topics.iter().map(|topic| topic.narrowed_to(&search.key)).collect();
 
     // A share group's dead letter may have only its record's position, which is known now.
     let origins: Vec<_> = search.topics.iter().flat_map(|topic| &topic.events).filter_map(Event::position).collect();
@@ -73,14 +71,9 @@ pub(super) async fn search(
 
     timeline.omitted = search.omitted;
     timeline.timed_out |= search.topics.iter().any(|topic| !topic.is_done());
-    timeline.complete_topics = gaps.iter().zip(&narrowed).filter(|both| matches!(both, (None, None))).count();
+    timeline.complete_topics = gaps.iter().filter(|gap| gap.is_none()).count();
     timeline.events = search.topics.into_iter().flat_map(|topic| topic.events).collect();
-    let narrowed = narrowed.into_iter().flatten().collect::<Vec<_>>().join(", ");
-    let note = format!(
-        "Where keys are placed by hash, only the key's partition was searched completely (`pillion timeline --topic` \
-         searches all): {narrowed}."
-    );
-    (!narrowed.is_empty()).then_some(note).into_iter().chain(gaps.into_iter().flatten()).collect()
+    gaps.into_iter().flatten().collect()
 }
 
 /// Lists offsets concurrently, so that topics share round trips and metadata refreshes. A topic that is left out or fails
@@ -109,7 +102,6 @@ struct Search {
     key: String,
     /// Whether every match has that key, rather than only an id, which can be in any partition; `None` without a match.
     is_key: Option<bool>,
-    may_skip: bool,
     limit: usize,
     kept: usize,
     omitted: u64,
@@ -134,8 +126,7 @@ impl Search {
     async fn run(mut self, mut queue: VecDeque<usize>, client: &Client, memory: &Reservation) -> Option<Self> {
         let (reader, deadline) = (client.batch_reader(response_bytes_max(memory.bytes())), self.scanner.deadline);
         while let Some(index) = queue.pop_front().filter(|_| Instant::now() < deadline) {
-            let key = (self.is_key != Some(false)).then_some(&*self.key);
-            let fetch = self.topics[index].fetch(client, &reader, key);
+            let fetch = self.topics[index].fetch(client, &reader, &self.key, self.is_key);
             let outcome = match timeout_at(deadline.min(Instant::now() + TURN_TIME_MAX).into(), fetch).await {
                 Ok(Ok(response)) => {
                     let outcome;
@@ -165,7 +156,6 @@ impl Search {
         let (topic, seen) = (&mut self.topics[index], self.scanner.filter.take_seen());
         topic.partitions = Some(partitions);
         topic.has_letters |= seen.has_letters;
-        topic.narrow((self.may_skip && self.is_key == Some(true)).then_some(&self.key));
         if let Some(reason) = seen.undecoded_key {
             topic.skipped = Some(format!("Avro keys were not compared: {reason}"));
         }
@@ -190,9 +180,7 @@ impl Search {
                 }
                 self.scanned += 1;
                 let topic = &mut self.topics[index];
-                if let Some(hash) = topic.placement.observe(partition.index, &preview) {
-                    partition.count_key(hash);
-                }
+                topic.placement.observe(partition.index, &preview);
                 if is_match {
                     partition.has_match = true;
                     self.is_key = Some(self.is_key != Some(false) && preview.has_key(&self.key));
@@ -226,44 +214,29 @@ impl Search {
 }
 
 impl Topic {
-    /// Fetches from the partitions whose turn it is. `key` is `None` if the term is known to be an id.
+    /// Fetches from the partitions whose turn it is.
     async fn fetch(
         &mut self,
         client: &Client,
         reader: &BatchReader,
-        key: Option<&str>,
+        key: &str,
+        is_key: Option<bool>,
     ) -> Result<Vec<PartitionBatches>, ApiError> {
         if self.partitions.is_none() {
             self.partitions = Some(self.list_partitions(client).await?);
         }
-        let of_key = key.map(|key| self.placement.partitions_of(key)).unwrap_or_default();
+        let of_key = if is_key == Some(false) { Vec::new() } else { self.placement.partitions_of(key) };
         let is_likely = |one: &Partition| one.has_match || of_key.contains(&one.index);
         let mut left: Vec<_> = self.partitions.iter_mut().flatten().filter(|one| one.is_due()).collect();
         left.sort_by_key(|one| (one.cost, !is_likely(one)));
-        let (least, preference) = (left.first().map_or(0, |one| one.cost), left.len().max(PREFERENCE));
+        let least = left.first().map_or(0, |one| one.cost);
+        let preference = left.len().max(PREFERENCE) * if is_key == Some(true) { PREFERENCE } else { 1 };
         let due = left.into_iter().take(PARTITIONS_PER_TURN).take_while(|one| one.cost == least);
         let positions = Vec::from_iter(due.map(|one| {
             one.cost += if is_likely(one) { 1 } else { preference };
             (one.index, one.position)
         }));
         Ok(reader.fetch(&self.name, &positions).await?)
-    }
-
-    /// Decides again which partitions cannot hold `key`, because any record may contradict the placement.
-    fn narrow(&mut self, key: Option<&str>) {
-        let partitions = self.partitions.as_deref_mut().unwrap_or_default();
-        let key = key.filter(|_| !self.has_letters && partitions.iter().all(Partition::is_sampled));
-        let of_key = key.map(|key| self.placement.partitions_of(key)).unwrap_or_default();
-        for one in partitions {
-            one.is_skipped = !of_key.is_empty() && !of_key.contains(&one.index) && one.can_be_skipped();
-        }
-    }
-
-    /// `TOPIC-PARTITION` of the key, if it was searched and others were skipped.
-    fn narrowed_to(&self, key: &str) -> Option<String> {
-        let has_skipped = self.partitions.iter().flatten().any(|one| one.is_skipped);
-        let partition = *self.placement.partitions_of(key).first()?;
-        (has_skipped && self.is_done() && self.error.is_none()).then(|| format!("{}-{partition}", self.name))
     }
 
     async fn list_partitions(&mut self, client: &Client) -> Result<Vec<Partition>, ApiError> {
