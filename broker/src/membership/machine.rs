@@ -461,6 +461,7 @@ impl Machine {
         let status = Some(Status {
             member: at.settings.member.clone(),
             incarnation: at.settings.incarnation,
+            sequence: 0,
             row: saved.row.clone(),
             fence: saved.fence,
             has_lost_leader: leading.is_none() && at.has_lost_leader(),

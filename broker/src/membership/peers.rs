@@ -78,7 +78,7 @@ impl Peers {
         self.listed(member.node_id).is_some_and(|peer| peer.member.is(member) && peer.member.peer_address == address)
     }
 
-    /// Records a status. Returns whether it is the first of its process.
+    /// Records a status, unless a later one has arrived. Returns whether it is the first of its process.
     pub(super) fn hear(&mut self, status: Status, dialed: Option<&str>, now_ms: u64) -> bool {
         let Ok(index) = self.position(&status.member) else { return false };
         let peer = &mut self.peers[index];
@@ -90,7 +90,10 @@ impl Peers {
         if dialed == Some(&peer.member.peer_address) || (is_new && peer.is_listed) {
             peer.reached_ms = Some(now_ms);
         }
-        (peer.heard_ms, peer.status) = (Some(now_ms), Some(status));
+        peer.heard_ms = Some(now_ms);
+        if is_new || peer.status.as_ref().is_some_and(|last| last.sequence <= status.sequence) {
+            peer.status = Some(status);
+        }
         is_new
     }
 

@@ -14,6 +14,10 @@ pub(crate) struct Status {
     pub(crate) member: Member,
     /// Tells the sender's process from another one with a copy of its directory.
     pub(super) incarnation: u64,
+    /// Orders the statuses of one incarnation, because requests and responses use different connections and overtake each
+    /// other. It is 0 inside the machine, and from a release without it.
+    #[serde(default)]
+    pub(super) sequence: u64,
     /// The row and the fence that are durable on the sender's disk.
     pub(super) row: Row,
     pub(super) fence: Lineage,
@@ -30,6 +34,13 @@ pub(crate) struct Status {
     /// Absent from a release that neither verifies nor compares logs.
     #[serde(default)]
     pub(super) condition: Option<Condition>,
+}
+
+impl Status {
+    /// A copy to send. `sequence` must be higher than that of any different status that this process has sent.
+    pub(crate) fn numbered(&self, sequence: u64) -> Self {
+        Self { sequence, ..self.clone() }
+    }
 }
 
 /// The part of a status that says whether the sender is fit to lead.

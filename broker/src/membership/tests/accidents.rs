@@ -192,3 +192,21 @@ fn a_member_with_weaker_security_leads_only_once_every_member_is_weaker() {
     set.assert_whole(2);
     assert!(set.view(0).missing_protections.is_empty());
 }
+
+#[test]
+fn a_status_that_a_later_one_has_overtaken_is_ignored_unless_its_sender_numbers_none() {
+    for (sequences, in_sync) in [([2, 1], 3), ([0, 0], 2)] {
+        let mut set = formed(3, 2);
+        set.kill(2);
+        set.assert_whole(2);
+        let earlier = set.model.status(0).expect("the leader runs");
+        set.model.start(2);
+        set.assert_whole(3);
+        let later = set.model.status(0).expect("the leader runs");
+        for ((status, dialed), sequence) in [(later, None), (earlier, Some(0))].into_iter().zip(sequences) {
+            let status = set.model.statuses.add(set.model.statuses.get(status).numbered(sequence));
+            set.model.feed(2, Input::Status { status, dialed });
+        }
+        assert_eq!(set.view(2).live_in_sync().count(), in_sync);
+    }
+}

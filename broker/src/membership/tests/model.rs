@@ -206,7 +206,7 @@ pub(super) struct Model {
     pub(super) rows: Table<ArbiterRow>,
     pub(super) saved: Table<Saved>,
     pub(super) logs: Table<Log>,
-    statuses: Table<Status>,
+    pub(super) statuses: Table<Status>,
     /// Each host's last status, which heartbeats repeat.
     last_statuses: [Option<Id>; HOSTS],
     followers: Table<Vec<Follower>>,

@@ -36,6 +36,8 @@ const SPACE_RECOVERY: Duration = Duration::from_secs(60);
 
 pub(super) struct Driver {
     machine: Machine,
+    /// The events that the machine has handled, which number its statuses.
+    events: u64,
     started_at: Instant,
     session_timeout: Duration,
     own: PeerId,
@@ -75,6 +77,7 @@ impl Driver {
         let session_timeout = config.cluster.session_timeout;
         Self {
             machine,
+            events: 0,
             started_at: Instant::now(),
             session_timeout,
             own,
@@ -117,7 +120,7 @@ impl Driver {
         while !self.has_ended {
             self.advance();
             let is_mute = self.is_mute();
-            self.exchanges.begin(self.machine.status().filter(|_| !is_mute));
+            self.exchanges.begin(self.machine.status().filter(|_| !is_mute), self.events);
             tokio::select! {
                 _ = ticks.tick() => self.tick(),
                 _ = reports.tick() => self.report(),
@@ -149,6 +152,7 @@ impl Driver {
         if self.has_ended {
             return;
         }
+        self.events += 1;
         let actions = self.machine.handle(event, self.started_at.elapsed().as_millis() as u64);
         let view = self.machine.view();
         if view != **self.shared.view.borrow() {
@@ -382,7 +386,7 @@ impl Driver {
             Input::Status(status, reply) => {
                 self.handle(Event::Status { status, dialed: None });
                 if let Some(own) = self.machine.status().filter(|_| !self.is_mute()) {
-                    let _ = reply.send(own.clone());
+                    let _ = reply.send(own.numbered(self.events));
                 }
             }
             Input::Refused(address) => self.handle(Event::Refused { address }),

@@ -51,10 +51,10 @@ impl Exchanges {
     }
 
     /// Begins the exchanges that are due, and forgets the peers that the machine no longer addresses.
-    pub(super) fn begin(&mut self, status: Option<&Status>) {
+    pub(super) fn begin(&mut self, status: Option<&Status>, sequence: u64) {
         self.peers.retain(|_, peer| peer.is_running || peer.requested_at.elapsed() < 2 * self.session_timeout);
         for (target, peer) in self.peers.iter_mut().filter(|(_, peer)| peer.is_due && !peer.is_running) {
-            let Some(request) = status.and_then(encode) else { return };
+            let Some(request) = status.and_then(|status| encode(&status.numbered(sequence))) else { return };
             (peer.is_due, peer.is_running) = (false, true);
             let (target, client, timeout) = (target.clone(), Arc::clone(&peer.client), self.session_timeout / 2);
             self.running.spawn(async move {
