@@ -63,8 +63,10 @@ export function messages(name, query, settings) {
     records = [...new Map(all.map((record) => [identity(record), record])).values()].slice(-ROWS_MAX);
     [scanned, pages, next] = [scanned + found.scanned, pages + 1, found.resume];
     const isFiltered = wanted.key || wanted.value || wanted.header;
-    const rest = found.undecodedKeys ? `Avro keys were not compared: ${found.undecodedKeys}.` : next ? "There may be more." : "There are no more.";
-    table.update(records, found.tooLarge.length ? "No other record can be shown." : isFiltered ? `No match in ${several(scanned, "message")}. ${rest}` : emptiness(wanted, name));
+    const open = found.openTransaction;
+    const hidden = open && `An open transaction hides the messages from offset ${open.offset} of partition ${open.partition} on.`;
+    const rest = found.undecodedKeys ? `Avro keys were not compared: ${found.undecodedKeys}.` : next ? "There may be more." : hidden ?? "There are no more.";
+    table.update(records, found.tooLarge.length ? "No other record can be shown." : isFiltered ? `No match in ${several(scanned, "message")}. ${rest}` : hidden ?? emptiness(wanted, name));
     table.highlightsNewRows = fields.live.checked;
     const ending = fields.live.checked ? "Live: new messages appear at the top." : found.tooLarge.length ? "" : rest;
     setText(status, records.length ? `Showing ${several(records.length, "message")}${isFiltered ? ` of ${count(scanned)} searched` : ""}. ${ending}` : "");

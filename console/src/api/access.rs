@@ -3,7 +3,7 @@
 use axum::Extension;
 use axum::extract::{Query, State};
 use axum::response::Response;
-use pillion_client::{Acl, AclFilter, ErrorCode};
+use pillion_client::{Acl, AclFilter, AclPatternType, AclResource, ErrorCode};
 use serde_json::{Value, json};
 
 use super::error::ApiError;
@@ -37,7 +37,8 @@ pub(super) async fn acls(
         described => (true, described?),
     };
     let is_wanted = page.filter();
-    all.retain(|acl| is_wanted(&acl.principal) || is_wanted(&acl.resource.name));
+    let covers = |it: &AclResource| it.pattern_type == AclPatternType::Prefixed && page.search.starts_with(&it.name);
+    all.retain(|acl| is_wanted(&acl.principal) || is_wanted(&acl.resource.name) || covers(&acl.resource));
     all.sort_unstable_by(|one, other| (row_key(one), one.operation).cmp(&(row_key(other), other.operation)));
     let rows = || all.chunk_by(|one, other| row_key(one) == row_key(other));
     let shown = Rows::new(memory.bytes() / 8).filled(rows().skip(page.skip).take(page.limit()).map(row));

@@ -21,7 +21,8 @@ const UNCHANGED: &str = "\"__debezium_unavailable_value\"";
 #[derive(Debug, Serialize)]
 pub(super) struct Change {
     pub(super) operation: &'static str,
-    /// An update has only the changed columns if the old row is known, which needs `REPLICA IDENTITY FULL`.
+    /// An update has only the changed columns if the old row is known, which needs `REPLICA IDENTITY FULL`. A delete has
+    /// only those of the key, if there is one: without that identity, the others hold defaults that look like values.
     columns: Vec<Column>,
     /// The number of further columns.
     omitted: usize,
@@ -37,7 +38,7 @@ struct Column {
 
 impl Change {
     /// `None` if `json` is not a change event. The columns take about `bytes_max`.
-    pub(super) fn parse(json: &str, bytes_max: usize) -> Option<Self> {
+    pub(super) fn parse(key: &str, json: &str, bytes_max: usize) -> Option<Self> {
         let (schema, payload) = split_schema(json).unwrap_or(("", json));
         let envelope = Members::of(payload);
         envelope.get("source")?;
@@ -52,7 +53,9 @@ impl Change {
         let [before, after] = ["before", "after"].map(|name| Members::of(envelope.get(name).unwrap_or_default()));
         let schemas = fields(fields(schema).get("after").unwrap_or_default());
         let mut change = Self { operation, columns: Vec::new(), omitted: 0, summary: String::new() };
-        for (name, _) in if after.0.is_empty() { &before.0 } else { &after.0 } {
+        let key = Members::of(split_schema(key).map_or(key, |(_, payload)| payload));
+        for (name, _) in [&after, &key, &before].into_iter().find(|row| !row.0.is_empty()).map_or(&[][..], |row| &row.0)
+        {
             let (old, new) = (before.get(name), after.get(name));
             if old == new || new == Some(UNCHANGED) || (old, new) == (Some("null"), None) {
                 continue;
@@ -69,6 +72,10 @@ impl Change {
             change.columns.push(column);
         }
         Some(change)
+    }
+
+    pub(super) fn has_value(&self, text: &str) -> bool {
+        self.columns.iter().flat_map(|column| column.before.iter().chain(&column.after)).any(|it| it.contains(text))
     }
 }
 

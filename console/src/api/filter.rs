@@ -17,6 +17,8 @@ pub(super) struct Filter {
     /// Whether the current header's name equals `header_name` so far.
     is_header_wanted: bool,
     has_header: bool,
+    /// Whether the bytes of the last finished record's value have the text.
+    has_value: bool,
     subject: Option<Subject>,
     seen: Seen,
 }
@@ -80,7 +82,7 @@ impl Filter {
         Self { subject: Some(subject), ..self }
     }
 
-    /// Whether a record that has the texts also has the subject. If so, it is decoded. It blocks.
+    /// Whether a record that [`Filter::finish`] has accepted also has the subject and the value. If so, it is decoded. It blocks.
     pub(super) fn confirm(&mut self, record: &mut Preview, decoder: &mut Decoder) -> bool {
         record.decode_key(decoder);
         let is_match = self.subject.as_ref().is_none_or(|subject| subject.matches(record));
@@ -90,7 +92,7 @@ impl Filter {
             self.seen.has_letters |= record.origin().is_some();
             self.seen.undecoded_key = self.seen.undecoded_key.take().or_else(|| record.key_error().cloned());
         }
-        is_match
+        is_match && (self.has_value || record.shows(&String::from_utf8_lossy(&self.value.text)))
     }
 
     pub(super) fn take_seen(&mut self) -> Seen {
@@ -112,10 +114,11 @@ impl Filter {
         }
     }
 
-    /// Whether the record that was pushed matches. The next chunk begins another record.
+    /// Whether the key and the headers of the record that was pushed match. The next chunk begins another record.
     pub(super) fn finish(&mut self) -> bool {
         let has_header = std::mem::take(&mut self.has_header) & self.header_value.finish();
-        self.key.finish() & self.value.finish() & (has_header || self.header_name.is_empty())
+        self.has_value = self.value.finish();
+        self.key.finish() & (has_header || self.header_name.is_empty())
     }
 }
 

@@ -66,6 +66,12 @@ pub(super) struct Asked {
     header: String,
 }
 
+impl Asked {
+    fn wants(&self, partition: i32) -> bool {
+        self.partition.is_none_or(|wanted| wanted == partition)
+    }
+}
+
 /// Where reading begins.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -93,7 +99,12 @@ pub(super) async fn browse(
 ) -> Result<Response, ApiError> {
     let client = api.cluster.for_topic(&asked.topic).await?;
     let limit = asked.limit.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
-    let ranges = ranges(&client, &asked, limit).await?;
+    // Listed first, so that only an open transaction can leave a stable offset below it.
+    let latest = client.admin().list_offsets(&asked.topic, Offset::Latest).await?;
+    let ends = client.admin().list_stable_offsets(&asked.topic).await?;
+    let held = ends.iter().zip(&latest).find(|(end, latest)| end.offset < latest.offset && asked.wants(end.partition));
+    let open_transaction = held.and_then(|(end, _)| Some((end.partition, end.offset?)));
+    let ranges = ranges(&client, &asked, &ends, limit).await?;
     let filter = match asked.exact && !asked.key.is_empty() {
         true => Filter::new("", &asked.value, &asked.header).about(Subject::key(&asked.key)),
         false => Filter::new(&asked.key, &asked.value, &asked.header),
@@ -105,7 +116,7 @@ pub(super) async fn browse(
     loop {
         let positions = search.positions();
         if positions.is_empty() {
-            return Ok(search.into_response());
+            return Ok(search.into_response(open_transaction));
         }
         let response = reader.fetch(&asked.topic, &positions).await?;
         search = memory.run_blocking(move || search.absorb(&response).map(|()| search)).await??;
@@ -189,10 +200,9 @@ fn scanner(api: &Api, topic: &str, filter: Filter, field_bytes_max: usize, memor
 }
 
 /// From where to where each partition is read.
-async fn ranges(client: &Client, asked: &Asked, limit: usize) -> Result<Vec<Range>, ApiError> {
+async fn ranges(client: &Client, asked: &Asked, ends: &[ListedOffset], limit: usize) -> Result<Vec<Range>, ApiError> {
     let admin = client.admin();
-    let (starts, ends) =
-        tokio::try_join!(admin.list_offsets(&asked.topic, Offset::Earliest), admin.list_stable_offsets(&asked.topic))?;
+    let starts = admin.list_offsets(&asked.topic, Offset::Earliest).await?;
     let timed = match (asked.from, asked.time) {
         (From::Time, Some(time)) => admin.list_offsets(&asked.topic, Offset::Timestamp(time)).await?,
         (From::Time, None) => {
@@ -200,8 +210,7 @@ async fn ranges(client: &Client, asked: &Asked, limit: usize) -> Result<Vec<Rang
         }
         _ => Vec::new(),
     };
-    let is_wanted = |partition: i32| asked.partition.is_none_or(|wanted| wanted == partition);
-    let wanted = ends.iter().filter(|end| is_wanted(end.partition)).count();
+    let wanted = ends.iter().filter(|end| asked.wants(end.partition)).count();
     if wanted == 0 {
         return Err(ApiError::missing("the partition does not exist"));
     }
@@ -235,7 +244,7 @@ async fn ranges(client: &Client, asked: &Asked, limit: usize) -> Result<Vec<Rang
         let quota = if asked.from == From::Latest { tail } else { 0 };
         (start < end).then(|| Range::new(partition, first, quota, start..end))
     };
-    Ok(ends.iter().filter(|end| is_wanted(end.partition)).filter_map(range).collect())
+    Ok(ends.iter().filter(|end| asked.wants(end.partition)).filter_map(range).collect())
 }
 
 fn parse_resume(text: &str) -> Result<Vec<(i32, i64)>, ApiError> {

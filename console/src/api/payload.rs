@@ -158,12 +158,21 @@ impl Preview {
         }
     }
 
+    /// Whether `text` is in the value only as it is shown: in decoded Avro, or in the digits of a decimal column.
+    pub(super) fn shows(&self, text: &str) -> bool {
+        let avro = self.value.as_ref().and_then(|value| value.avro.as_ref()?.as_ref().ok());
+        let is_number = text.bytes().all(|byte| byte.is_ascii_digit() || b"-.".contains(&byte));
+        avro.is_some_and(|json| json.contains(text))
+            || (is_number && self.change().is_some_and(|change| change.has_value(text)))
+    }
+
     pub(super) fn is_tombstone(&self) -> bool {
         self.value.is_none()
     }
 
     pub(super) fn change(&self) -> Option<Change> {
-        Change::parse(self.value.as_ref()?.whole_text()?, self.field_bytes_max)
+        let key = self.key.as_ref().and_then(Prefix::whole_text).unwrap_or_default();
+        Change::parse(key, self.value.as_ref()?.whole_text()?, self.field_bytes_max)
     }
 
     /// The kept part of the first header with this name, if it is text.

@@ -298,8 +298,8 @@ impl Search {
         Some(left.collect::<Vec<_>>().join(",")).filter(|left| !left.is_empty())
     }
 
-    /// The response of `/api/messages`.
-    pub(super) fn into_response(mut self) -> Response {
+    /// The response of `/api/messages`. `open_transaction` is a partition and the offset from which one hides its records.
+    pub(super) fn into_response(mut self, open_transaction: Option<(i32, i64)>) -> Response {
         let (resume, seen) = (self.resume(), self.scanner.filter.take_seen());
         let Self { results, ranges, too_large, .. } = &mut self;
         let has_older = results.dropped.is_some() || ranges.iter().any(|range| range.window.start > range.first);
@@ -316,6 +316,8 @@ impl Search {
         let next: Vec<_> = ranges.iter().map(|range| (range.partition, range.next)).collect();
         let mut members = json!({ "scanned": results.scanned, "ended": ended, "next": next, "resume": resume });
         members["undecodedKeys"] = seen.undecoded_key.into();
+        members["openTransaction"] =
+            open_transaction.map(|(partition, offset)| json!({ "partition": partition, "offset": offset })).into();
         let mut notes = Vec::new();
         if results.is_out_of_memory {
             notes.push(format!("Only {} records fit into the console's memory.", results.records.len()));
@@ -334,7 +336,10 @@ impl Search {
         }
         let range = |(partition, first, last): &(i32, i64, i64)| json!({ "partition": partition, "offset": first, "lastOffset": last });
         members["tooLarge"] = too_large.iter().map(range).collect();
-        let records = Rows::new(usize::MAX).filled(std::mem::take(&mut results.records).into_values());
-        respond(members, [("records", records)])
+        let mut records = Vec::from_iter(std::mem::take(&mut results.records));
+        if ranges.len() == 1 {
+            records.sort_unstable_by_key(|((.., offset), _)| *offset);
+        }
+        respond(members, [("records", Rows::new(usize::MAX).filled(records.into_iter().map(|(_, json)| json)))])
     }
 }

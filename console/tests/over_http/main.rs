@@ -14,6 +14,7 @@ mod records;
 mod replica_set;
 mod sagas;
 mod scene;
+mod search;
 mod secured;
 mod timeline;
 mod tls;
