@@ -6,6 +6,8 @@ tests:
     input_series:
       - { series: 'pillion_group_members{group="stopped"}', values: 0x60 }
       - { series: 'pillion_group_lag_records{group="stopped",topic="t"}', values: 7x60 }
+      - { series: 'pillion_group_members{group="crashing"}', values: 1 0x8 1 0x8 1 0x8 1 0x8 1 0x8 1 0x8 1 }
+      - { series: 'pillion_group_lag_records{group="crashing",topic="t"}', values: 7x60 }
       - { series: 'pillion_group_members{group="active"}', values: 1x60 }
       - { series: 'pillion_group_lag_records{group="active",topic="t"}', values: 7x60 }
       - { series: 'pillion_group_members{group="finished"}', values: 0x60 }
@@ -27,3 +29,4 @@ tests:
         exp_samples:
           - { labels: '{alertname="PillionGroupAbandoned",group="stopped"}', value: 1 }
           - { labels: '{alertname="PillionGroupAbandoned",group="one-commit"}', value: 1 }
+          - { labels: '{alertname="PillionGroupAbandoned",group="crashing"}', value: 1 }

@@ -117,8 +117,9 @@ groups:
           summary: "Group {{ $labels.group }} has a growing lag of {{ $value }} offsets on {{ $labels.topic }}"
           description: "Its consumers are slower than the producers, or have stopped. Lag is a difference of offsets, which includes the transaction markers between unread records."
       # A consumer that assigns its own partitions is no member, but its lag falls. A subscription has its own alerts.
+      # The median ignores a member that joins only to crash.
       - alert: PillionGroupAbandoned
-        expr: (pillion_group_lag_records + pillion_group_uncommitted_records or pillion_group_lag_records) > 0 and resets(pillion_group_lag_records{group!~"pillion-subscription-.+"}[5m]) == 0 and ignoring (topic) pillion_group_members == 0
+        expr: (pillion_group_lag_records + pillion_group_uncommitted_records or pillion_group_lag_records) > 0 and resets(pillion_group_lag_records{group!~"pillion-subscription-.+"}[5m]) == 0 and ignoring (topic) quantile_over_time(0.5, pillion_group_members[10m]) == 0
         for: 30m
         labels: { severity: warning }
         annotations:
