@@ -65,7 +65,8 @@ async function read(pool, bootstrap, group, records) {
   await consumer.connect();
   await subscribe(consumer, "outbox.event.order");
   await new Promise((resolve, reject) => {
-    consumer.on(consumer.events.CRASH, ({ payload }) => reject(payload.error));
+    // kafkajs restarts by itself after a retriable error, such as an outage of the broker.
+    consumer.on(consumer.events.CRASH, ({ payload }) => payload.restart || reject(payload.error));
     consumer.run({
       autoCommit: false,
       eachMessage: async ({ topic, partition, message }) => {

@@ -59,7 +59,7 @@ def read(connection, bootstrap, group, records):
     consumer.subscribe(["outbox.event.order"])
     for _ in range(records):
         record = receive(consumer)
-        headers = {name: value.decode() for name, value in record.headers()}
+        headers = {name: value.decode(errors="replace") for name, value in record.headers() if value is not None}
         with consumer_span(record.topic(), headers) as span, connection.transaction():
             remember = "INSERT INTO inbox (event_id) VALUES (%s) ON CONFLICT DO NOTHING"
             is_first = connection.execute(remember, [headers["id"]]).rowcount == 1

@@ -21,6 +21,8 @@ const ORDERS: usize = 25;
 /// Every fifth order is rolled back.
 const COMMITTED: usize = 20;
 const TOPIC: &str = "outbox.event.order";
+/// Gives an event without a trace a header whose value is null.
+const NULLABLE_HEADER: &str = "table.fields.additional.placement=type:header:type,tracingspancontext:header:context";
 /// The positions of the ids in a `traceparent`.
 const TRACE_ID: Range<usize> = 3..35;
 const SPAN_ID: Range<usize> = 36..52;
@@ -47,7 +49,7 @@ impl Shop {
         let database = postgres.connect().await?;
         let pillion = Pillion::server("run --auto-init --set num.partitions=3 --postgres").arg(postgres.url());
         // Otherwise the Java and Node.js consumers would create the topic that they should wait for.
-        let pillion = pillion.set(["auto.create.topics.enable=false"]).start().await?;
+        let pillion = pillion.set(["auto.create.topics.enable=false", NULLABLE_HEADER]).start().await?;
         until_streaming(&database, 1).await?;
         Ok(Self { postgres, database, pillion })
     }
@@ -287,6 +289,21 @@ fetched! {
     an_outbox_in_node: "node";
     an_outbox_in_java_with_jdbc: "java-jdbc";
     an_outbox_in_java_with_spring: "java-spring";
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "fetches packages: make outbox-examples"]
+async fn an_outbox_in_java_with_spring_skips_no_event_while_the_database_fails() -> Result<()> {
+    const FAIL_TEN_TIMES: &str =
+        "CREATE SEQUENCE attempts; ALTER TABLE payments ADD CHECK (nextval('attempts') > 10) NOT VALID";
+    let (words, shop) = (built("java-spring").await?, Shop::open(&["service.sql"]).await?);
+    shop.database.batch_execute(FAIL_TEN_TIMES).await?;
+    Rows::of("order").key(1).insert(&shop.database).await?;
+    Rows::of("order").key(2).insert(&shop.database).await?;
+    assert_eq!(shop.published("written").await?.len(), 2);
+    run(&words, &["read", &shop.postgres.url(), shop.broker(), "first", "2"]).await?;
+    assert_eq!(shop.count("payments").await?, 2);
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

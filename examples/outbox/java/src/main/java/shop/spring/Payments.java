@@ -4,12 +4,15 @@ import java.util.concurrent.CountDownLatch;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.springframework.beans.factory.annotation.Value;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
+import org.springframework.context.annotation.Bean;
 import org.springframework.jdbc.core.simple.JdbcClient;
 import org.springframework.kafka.annotation.KafkaListener;
+import org.springframework.kafka.listener.DefaultErrorHandler;
 import org.springframework.messaging.handler.annotation.Header;
 import org.springframework.messaging.handler.annotation.Payload;
 import org.springframework.stereotype.Component;
 import org.springframework.transaction.support.TransactionTemplate;
+import org.springframework.util.backoff.FixedBackOff;
 import shop.Report;
 import shop.TraceContext;
 
@@ -28,6 +31,12 @@ class Payments {
     }
 
     // region: read
+    /** Spring's default handler skips a record after ten failures, so an outage of the database would lose it. */
+    @Bean
+    static DefaultErrorHandler retryUntilHandled() {
+        return new DefaultErrorHandler(new FixedBackOff(1000, FixedBackOff.UNLIMITED_ATTEMPTS));
+    }
+
     /** The container commits the record's offset after this returns: a crash before that repeats the record. */
     @KafkaListener(topics = "outbox.event.order")
     void orderPlaced(@Payload ConsumerRecord<String, String> record, @Header("id") String eventId) {
