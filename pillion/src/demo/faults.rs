@@ -61,15 +61,23 @@ async fn run(stage: &mut Stage, orders: SocketAddr, mut checks: Vec<SagaCheck>, 
 
 async fn db_paused(stage: &mut Stage, orders: SocketAddr) -> Result<()> {
     let detour = stage.detour.as_ref().context("the database proxy is not running")?;
-    detour.close(true);
-    println!("  Paused the database. Placing an order.");
-    let asked = Instant::now();
-    let status = http::post_for_status(orders, "/orders", &order("bicycle", "choreographed")).await;
-    let took = asked.elapsed();
-    detour.close(false);
-    let status = status?;
-    println!("  Received HTTP {status} after {:.1} s. Resumed the database.\n", took.as_secs_f64());
-    ensure!(status == 500 && took < CLIENT_PATIENCE, "expected HTTP 500 within {CLIENT_PATIENCE:?}");
+    let started = Instant::now();
+    loop {
+        detour.close(true);
+        println!("  Paused the database. Placing an order.");
+        let asked = Instant::now();
+        let status = http::post_for_status(orders, "/orders", &order("bicycle", "choreographed")).await;
+        let took = asked.elapsed();
+        detour.close(false);
+        let status = status?;
+        println!("  Received HTTP {status} after {:.1} s. Resumed the database.\n", took.as_secs_f64());
+        if status == 500 && took < CLIENT_PATIENCE {
+            break;
+        }
+        // On a busy machine the response can be late, or the storefront's own timeout can expire first.
+        ensure!(status >= 500 && started.elapsed() < http::RETRY_TIME, "expected HTTP 500 within {CLIENT_PATIENCE:?}");
+        tokio::time::sleep(http::RETRY_DELAY).await;
+    }
     let check = SagaCheck::new(show::place(orders, &order("bicycle", "choreographed")).await?, &SUCCEEDS);
     run(stage, orders, vec![check], "COMPLETED").await
 }

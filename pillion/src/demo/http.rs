@@ -1,7 +1,7 @@
 //! Requests with JSON bodies to the demo's services.
 
 use std::net::SocketAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use serde_json::Value;
@@ -11,12 +11,16 @@ use crate::http_exchange::{self, HttpAnswer};
 /// From connecting to the whole answer.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Posts `body` and returns the JSON of the answer.
+/// The time for which a request is repeated. On a busy machine, the shop's own timeouts of a few seconds expire.
+pub(super) const RETRY_TIME: Duration = Duration::from_secs(60);
+pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Posts a body and returns the JSON of the response. A failed attempt may have been applied, so each gets a new body.
 ///
 /// # Errors
-/// When the server cannot be reached, is too slow, or answers with anything but a 2xx status and JSON.
-pub(super) async fn post_json(address: SocketAddr, path: &str, body: &Value) -> Result<Value> {
-    json_of(&post(address, path, body).await?).with_context(|| format!("POST http://{address}{path}"))
+/// When the server cannot be reached, is too slow, or keeps responding with anything but a 2xx status and JSON.
+pub(super) async fn post_json(address: SocketAddr, path: &str, body: impl Fn() -> Value) -> Result<Value> {
+    with_retries(&format!("POST http://{address}{path}"), async || post(address, path, &body()).await).await
 }
 
 /// Returns the JSON found at `path`.
@@ -24,9 +28,23 @@ pub(super) async fn post_json(address: SocketAddr, path: &str, body: &Value) -> 
 /// # Errors
 /// As [`post_json`].
 pub(super) async fn get_json(address: SocketAddr, path: &str) -> Result<Value> {
-    let answered = http_exchange::get(&address.to_string(), path, PATIENCE).await;
-    let answer = answered.with_context(|| format!("cannot reach http://{address}{path}"))?;
-    json_of(&answer).with_context(|| format!("GET http://{address}{path}"))
+    let get = async || {
+        let answered = http_exchange::get(&address.to_string(), path, PATIENCE).await;
+        answered.with_context(|| format!("cannot reach http://{address}{path}"))
+    };
+    with_retries(&format!("GET http://{address}{path}"), get).await
+}
+
+async fn with_retries(request: &str, send: impl AsyncFn() -> Result<HttpAnswer>) -> Result<Value> {
+    let started = Instant::now();
+    loop {
+        let answer = send().await?;
+        if answer.status < 500 || started.elapsed() > RETRY_TIME {
+            return json_of(&answer).context(request.to_owned());
+        }
+        println!("  {request} returned HTTP {}, and is repeated.", answer.status);
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
 }
 
 /// Posts `body` and returns the status of the answer, whatever it is.

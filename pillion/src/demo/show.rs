@@ -78,9 +78,11 @@ async fn tell(stage: &mut Stage, front: SocketAddr) -> Result<()> {
 
 /// Registers a customer; answers her id. Her trace is the first one to look at: HTTP, SQL, outbox, another service.
 async fn register(address: SocketAddr) -> Result<String> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let customer = json!({ "name": "Ada", "email": format!("ada-{}@example.org", now.as_millis()) });
-    let answer = http::post_json(address, "/customers", &customer).await?;
+    let customer = || {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        json!({ "name": "Ada", "email": format!("ada-{}@example.org", now.as_millis()) })
+    };
+    let answer = http::post_json(address, "/customers", customer).await?;
     let customer_id = answer.get("customerId").and_then(|id| id.as_str());
     Ok(customer_id.with_context(|| format!("the customer service returned no customerId: {answer}"))?.to_owned())
 }
@@ -96,7 +98,7 @@ fn order_of(customer: &str, sku: &str, style: &str) -> Value {
 
 /// Places an order; answers its id.
 pub(super) async fn place(address: SocketAddr, order: &Value) -> Result<String> {
-    let answer = http::post_json(address, "/orders", order).await?;
+    let answer = http::post_json(address, "/orders", || order.clone()).await?;
     let order_id = answer.get("orderId").and_then(|id| id.as_str());
     Ok(order_id.with_context(|| format!("the order service returned no orderId: {answer}"))?.to_owned())
 }

@@ -1,7 +1,9 @@
 //! What a newcomer runs first.
 
+use std::os::unix::fs::PermissionsExt;
+
 use anyhow::{Context, Result};
-use pillion_test_kit::{Pillion, Program, http, program, wait_for};
+use pillion_test_kit::{Pillion, Program, http, program, succeed, tool, wait_for};
 
 use tempfile::TempDir;
 
@@ -48,6 +50,24 @@ async fn each_fault_on_request_is_shown_and_ends_as_it_must() -> Result<()> {
             assert!(shown.contains(text), "{fault}: {text} is not shown:\n{shown}");
         }
     }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_order_that_times_out_in_a_slow_database_is_placed_again() -> Result<()> {
+    // Only the first order exceeds the shop's statement timeout.
+    let slow = "create sequence if not exists attempts;
+        alter table orders add check (pg_sleep(case nextval('attempts') when 1 then 60 else 0 end) is not null)";
+    let script = r#"#!/bin/sh
+        [ "$*" = "order --migrate" ] || exec "$SHOP" "$@"
+        "$SHOP" "$@" && psql "$DATABASE_URL" -c "$SLOW""#;
+    let directory = tempfile::tempdir()?;
+    // Another process writes it, because a file that this one has open for writing cannot be run.
+    succeed(tool("sh").current_dir(&directory).args(["-c", r#"printf %s "$0" > shop; chmod +x shop"#, script])).await?;
+    let demo = Pillion::new("demo --once --fault payment-declined --services-dir").arg(directory.path());
+    let shop = program::path("shop")?.display().to_string();
+    let shown = demo.envs([("SHOP", &*shop), ("SLOW", slow)]).succeed().await?;
+    assert!(shown.contains(", and is repeated.") && shown.contains("saga ABORTED"), "{shown}");
     Ok(())
 }
 
@@ -110,7 +130,7 @@ async fn the_built_in_flow_runs_again_on_kept_data_and_without_tracing() -> Resu
     let directory = install_alone()?;
     // As root, PostgreSQL runs under another account, which must be able to enter the directory.
     let data = tempfile::tempdir()?;
-    std::fs::set_permissions(data.path(), std::os::unix::fs::PermissionsExt::from_mode(0o755))?;
+    std::fs::set_permissions(data.path(), PermissionsExt::from_mode(0o755))?;
     for last_order in ["order 3 ", "order 6 "] {
         let demo = demo_in(&directory).args(["--once", "--data-dir"]).arg(data.path());
         let shown = demo.envs([("OTEL_SDK_DISABLED", "true")]).succeed().await?;
