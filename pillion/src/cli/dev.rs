@@ -158,19 +158,21 @@ impl Arguments {
             layers.add_flag("pillion dev", "subscription.dev.topics.pattern", r"outbox\.event\..*".to_owned());
         }
         let mut configuration = Configuration::read(layers, PARTS)?;
-        let database = Database::connect(url).await?;
-        database.install_triggers().await?;
+        let mut database = Database::open(url).await?;
         let mut timers = None;
         if let Some(connector) = configuration.connector.as_mut().filter(|_| has_outbox) {
             timers = add_schedule(&database, connector, schedule.as_deref(), outbox.is_some()).await?;
         }
         let own = EmbeddedPostgres::connector_url(url).parse()?;
-        let (connectors, mut local) = supervised(&mut configuration, &own, schedule.is_none())?;
+        let (mut connectors, mut local) = supervised(&mut configuration, &own, schedule.is_none())?;
         local.retain(|it| !is_implicit || !connectors.iter().any(|one| one.config.tables.contains(&it.config.table)));
         let outboxes = connectors.iter().map(|it| &it.config).filter(|config| !config.capture.is_enabled());
         let outboxes = outboxes.flat_map(|it| it.tables.iter().map(|table| (table, Some(&*it.publication))));
         let others = local.iter().map(|it| &it.config.table).chain(&timers).map(|table| (table, None));
         database.watch(&Vec::from_iter(outboxes.chain(others))).await?;
+        for connector in &mut connectors {
+            connector.adopt_if_recreated(&database).await?;
+        }
         let mut tables = Vec::new();
         for subscription in &local {
             tables.push(database.state_of(&subscription.config.table).await?);
@@ -221,7 +223,7 @@ fn supervised(
     let mut connectors = Vec::new();
     for (config, is_bootstrap_given, is_schedule_implicit) in first.chain(named) {
         let ends_process = config.on_failure == OnFailure::Stop && !config.capture.is_enabled();
-        let is_taken_over = is_own(&config.postgres) && !config.capture.is_enabled() && configuration.arbiter.is_none();
+        let is_taken_over = is_own(&config.postgres) && configuration.arbiter.is_none();
         config.on_failure = if is_taken_over || ends_process { OnFailure::Stop } else { OnFailure::Pause };
         if is_own(&config.postgres) && !ends_process {
             tolerate_migrations(config, is_schedule_implicit);

@@ -15,6 +15,7 @@ use tempfile::TempDir;
 use tokio::process::Command;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_postgres::NoTls;
+use tokio_postgres::error::SqlState;
 
 use super::account::Account;
 use super::binaries::{Binaries, BinarySource};
@@ -223,6 +224,8 @@ impl Launch<'_> {
             // Whoever else has the port may accept and say nothing, hence the bound on each attempt.
             let error = match timeout(LOG_IN_PATIENCE, log_in(&url)).await {
                 Ok(Ok(())) => return Ok(()),
+                // The login has worked, but a developer has dropped the database.
+                Ok(Err(error)) if error.code() == Some(&SqlState::INVALID_CATALOG_NAME) => return Ok(()),
                 Ok(Err(error)) => anyhow::Error::new(error),
                 Err(_elapsed) => anyhow!("the connection attempt timed out"),
             };

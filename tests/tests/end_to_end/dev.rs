@@ -65,6 +65,38 @@ impl Dev {
         self.running.cli(&consume).succeed().await.with_context(|| self.running.log())
     }
 
+    /// A session that has begun as Prisma's schema engine does.
+    async fn prisma(&self) -> Result<Client> {
+        let prisma = connect(&self.url).await?;
+        prisma.query_one(PRISMA, &[&"public"]).await?;
+        Ok(prisma)
+    }
+
+    async fn maintenance(&self) -> Result<Client> {
+        connect(&format!("{}template1", self.url.trim_end_matches("postgres"))).await
+    }
+
+    /// PostgreSQL refuses it while the slot is in use, so the connector's session is ended first.
+    async fn drop_database(&self) -> Result<Client> {
+        let client = self.maintenance().await?;
+        let drop = || async {
+            client.batch_execute("select pg_terminate_backend(active_pid) from pg_replication_slots").await?;
+            Ok(client.batch_execute("drop database postgres with (force)").await.ok())
+        };
+        wait_for("the database to be dropped", drop).await?;
+        Ok(client)
+    }
+
+    async fn recreate_database(&mut self, migration: &str) -> Result<()> {
+        let client = self.drop_database().await?;
+        // The migration has ended before pillion can connect, however slow this test is.
+        client.batch_execute("create database copy").await?;
+        connect(&format!("{}copy", self.url.trim_end_matches("postgres"))).await?.batch_execute(migration).await?;
+        client.batch_execute("alter database copy rename to postgres").await?;
+        self.client = connect(&self.url).await?;
+        Ok(())
+    }
+
     /// The output of `doctor` or `status`.
     async fn report(&self, command: &str) -> Result<String> {
         let console = format!("ui.listen={}", self.running.console().await?);
@@ -290,6 +322,73 @@ async fn a_prisma_command_that_changes_nothing_leaves_the_tables_and_their_rows(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn timers_and_received_events_outlast_a_prisma_migration_but_not_its_reset() -> Result<()> {
+    let dev = Dev::start("").await?;
+    let timer = r#"insert into scheduled_events (id, aggregatetype, aggregateid, type, payload, deliver_at)
+        values (gen_random_uuid(), 'order', 'p', 'Pending', '"a\"b"', now() + '1 day');"#;
+    dev.sql(&(event("1") + timer)).await?;
+    dev.until("select from received_events").await?;
+    dev.prisma().await?.batch_execute(&format!("create table orders (); {OUTBOX}")).await?;
+    dev.until(r#"select from scheduled_events where payload = convert_to('"a\"b"', 'UTF8')"#).await?;
+    dev.sql(&(event("2") + "update scheduled_events set deliver_at = now()")).await?;
+    dev.until("select from received_events where key = 'p'").await?;
+
+    // A migration may create pillion's own tables.
+    let create = Pillion::new("subscription init dev").succeed().await?;
+    dev.prisma().await?.batch_execute(&create).await?;
+    dev.until("select where to_regnamespace('pillion_aside') is null").await?;
+    assert_eq!(dev.received_after_timer().await?, "12pt");
+
+    dev.sql(&timer.replace('\\', "")).await?;
+    dev.prisma().await?.batch_execute(&format!("{RESET} {OUTBOX} {create} {}", event("3"))).await?;
+    assert_eq!(dev.received_after_timer().await?, "3t");
+    assert!(dev.client.query("select from scheduled_events", &[]).await?.is_empty());
+    let copies = "select string_agg(tablename, ' ') from pg_tables where schemaname = 'pillion_replaced'";
+    let copies: String = dev.client.query_one(copies, &[]).await?.get(0);
+    assert!(copies.starts_with("outbox_") && !copies.contains(' '), "{copies}");
+    dev.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recreated_database_is_set_up_again_and_no_event_is_lost_or_repeated() -> Result<()> {
+    let mut dev = Dev::start("").await?;
+    dev.until("select from pg_replication_slots where active").await?;
+    let refusal = dev.maintenance().await?.batch_execute("drop database postgres with (force)").await.unwrap_err();
+    assert!(format!("{refusal:?}").contains("active logical replication slot"), "{refusal:?}");
+    assert_eq!(dev.received_after_timer().await?, "t");
+    // Once this is repaired, `pillion dev` has also read the subscription's offsets.
+    dev.sql("drop table scheduled_events").await?;
+    dev.until("select count(*) from scheduled_events").await?;
+
+    dev.recreate_database(&format!("{OUTBOX} {}", event("1"))).await?;
+    dev.sql(&event("2")).await?;
+    assert_eq!(dev.received_after_timer().await?, "12t");
+    dev.running.until_ready().await?;
+
+    dev.drop_database().await?;
+    let dev = dev.restart("").await?;
+    dev.sql(&event("3")).await?;
+    assert_eq!(dev.published(5).await?, "t12t3");
+    dev.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tables_are_captured_again_in_a_recreated_database() -> Result<()> {
+    let mut dev = Dev::start("--capture tables --table public.* --set topic.prefix=shop").await?;
+    let migration = |id| format!("create table orders (id int primary key); insert into orders values ({id})");
+    let consume = |count| format!("consume shop.public.orders -o start --wait --read-committed --count {count} -f %k");
+    dev.sql(&migration(41)).await?;
+    dev.running.cli(&consume(1)).succeed().await?;
+    dev.recreate_database(&migration(42)).await?;
+    let has_new_row = || async {
+        let keys = dev.running.cli("consume shop.public.orders -o start -e --read-committed -f %k").succeed().await?;
+        Ok(keys.contains(":42}").then_some(()))
+    };
+    wait_for("the new row", has_new_row).await.with_context(|| dev.running.log())?;
+    dev.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_restored_directory_starts_no_subscription() -> Result<()> {
     let dev = Dev::start("--no-subscription").await?;
     std::fs::write(dev.directory.path().join("broker/restored.json"), r#"{"history":"h","number":1,"slots":[]}"#)?;
@@ -300,11 +399,13 @@ async fn a_restored_directory_starts_no_subscription() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_polled_outbox_can_be_recreated() -> Result<()> {
-    let dev = Dev::start("--set source.mode=polling").await?;
+async fn a_polled_outbox_and_its_database_can_be_recreated() -> Result<()> {
+    let mut dev = Dev::start("--set source.mode=polling").await?;
     assert_eq!(dev.received_after_timer().await?, "t");
     dev.sql(&format!("{RESET} {OUTBOX} {}", event("1"))).await?;
     assert_eq!(dev.received_after_timer().await?, "1t");
+    dev.recreate_database(&format!("{OUTBOX} {}", event("2"))).await?;
+    assert_eq!(dev.published(4).await?, "t1t2");
     dev.stop().await
 }
 

@@ -1,11 +1,13 @@
-//! Restarts an outbox connector of `pillion dev` after a reset.
+//! Restarts a connector of `pillion dev` after a reset.
 
+use anyhow::Result;
 use pillion_cdc::checks::{self, Check, Verdict};
 use pillion_cdc::internal::clear_pause;
-use pillion_cdc::{Connector, ConnectorConfig, ConnectorError, OnFailure, SourceMode, State};
+use pillion_cdc::{Connector, ConnectorConfig, ConnectorError, OnFailure, SnapshotMode, SourceMode, State};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use super::database::Database;
 use crate::sidecar::Sidecar;
 
 /// The sidecar runs it until its first failure. From then on it runs here, with the same status.
@@ -41,6 +43,21 @@ impl DevConnector {
         now.state == State::Streaming || now.last_error.is_some()
     }
 
+    /// Lets its next start continue in a database that was dropped and created again, with the rows that are there.
+    pub(super) async fn adopt_if_recreated(&mut self, database: &Database) -> Result<()> {
+        let config = &mut self.config;
+        if !database.is_recreated() {
+            return Ok(());
+        }
+        if config.source_options.mode == SourceMode::Polling {
+            (config.accept_timeline, config.source_options.snapshot) = (true, SnapshotMode::Initial);
+            return Ok(());
+        }
+        config.adopt_slot = true;
+        // A table connector creates its own slot, and then reads its tables again.
+        if config.capture.is_enabled() { Ok(()) } else { database.create_slot(&config.slot, &config.publication).await }
+    }
+
     /// Returns whether the connector had ended in the sidecar.
     pub(super) fn take_over(&mut self, sidecar: &Sidecar) -> bool {
         let (config, now) = (&self.config, self.config.status.snapshot());
@@ -67,7 +84,8 @@ impl DevConnector {
         if std::mem::replace(&mut self.checked, check) == check || self.restarted == cause {
             return;
         }
-        let findings = checks::examine_database(&config).await;
+        config.auto_init |= config.capture.is_enabled();
+        let findings = if config.capture.is_enabled() { Vec::new() } else { checks::examine_database(&config).await };
         let mut failed = findings.iter().filter(|finding| finding.verdict == Verdict::Failed);
         if failed.any(|finding| matches!(finding.check, Check::Columns | Check::Publication)) {
             return;

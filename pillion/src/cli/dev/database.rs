@@ -2,11 +2,22 @@
 
 use anyhow::Result;
 use pillion_cdc::TableName;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, NoTls};
+use tokio_util::sync::CancellationToken;
+
+/// PostgreSQL's `FirstNormalObjectId`. The databases that `initdb` creates have lower OIDs.
+const FIRST_USER_OID: u32 = 16384;
 
 pub(super) struct Database {
     url: String,
     client: Client,
+    closed: CancellationToken,
+    /// The OID of the database that has the triggers.
+    oid: u32,
+    watched: Vec<(String, Option<String>)>,
+    /// `pillion_dev_claimed` and `pillion_dev_offsets` as JSON, for the database's successor.
+    copies: [String; 2],
 }
 
 /// The state of one of the tables that `pillion dev` provides.
@@ -24,40 +35,100 @@ pub(super) enum TableState {
 }
 
 impl Database {
-    pub(super) async fn connect(url: &str) -> Result<Self> {
-        let mut config: tokio_postgres::Config = url.parse()?;
-        config.application_name("pillion").options("-c lock_timeout=500ms -c statement_timeout=30s");
-        let (client, connection) = config.connect(NoTls).await?;
-        tokio::spawn(connection);
-        Ok(Self { url: url.to_owned(), client })
+    /// Creates the database if it was left dropped, and installs the triggers.
+    pub(super) async fn open(url: &str) -> Result<Self> {
+        let (client, closed) = match connect(url, "postgres").await {
+            Err(error) if error.code() == Some(&SqlState::INVALID_CATALOG_NAME) => {
+                connect(url, "template1").await?.0.batch_execute("CREATE DATABASE postgres").await?;
+                connect(url, "postgres").await?
+            }
+            connected => connected?,
+        };
+        let copies = ["[]", "[]"].map(str::to_owned);
+        let mut database = Self { url: url.to_owned(), client, closed, oid: 0, watched: Vec::new(), copies };
+        database.install_triggers().await?;
+        database.oid = database.current_oid().await?;
+        Ok(database)
     }
 
-    /// Reset scripts often end all other sessions.
-    pub(super) async fn reconnect_if_closed(&mut self) -> Result<()> {
-        if self.client.is_closed() {
-            *self = Self::connect(&self.url).await?;
+    /// Completes when the connection has ended. The database cannot be dropped before that.
+    pub(super) async fn closed(&self) {
+        self.closed.cancelled().await;
+    }
+
+    /// Reset scripts often end all other sessions. Returns whether they have replaced the database, which then gets the
+    /// triggers and their state again.
+    pub(super) async fn reconnect(&mut self) -> Result<bool> {
+        if self.closed.is_cancelled() {
+            (self.client, self.closed) = connect(&self.url, "postgres").await?;
         }
-        Ok(())
+        let oid = self.current_oid().await?;
+        let is_replaced = oid != self.oid;
+        if is_replaced {
+            self.install_triggers().await?;
+            self.attach().await?;
+        }
+        for (table, copy) in ["claimed", "offsets"].into_iter().zip(&mut self.copies) {
+            let table = format!("information_schema.pillion_dev_{table}");
+            if is_replaced {
+                let rows = format!("SELECT * FROM json_populate_recordset(NULL::{table}, $1::text::json)");
+                self.client.execute(&format!("INSERT INTO {table} {rows} ON CONFLICT DO NOTHING"), &[copy]).await?;
+            }
+            let query = format!("SELECT coalesce(json_agg(t), '[]')::text FROM {table} t");
+            *copy = self.client.query_one(&query, &[]).await?.try_get(0)?;
+        }
+        self.oid = oid;
+        Ok(is_replaced)
     }
 
-    pub(super) async fn install_triggers(&self) -> Result<()> {
+    /// Whether the first database was dropped at some time.
+    pub(super) fn is_recreated(&self) -> bool {
+        self.oid >= FIRST_USER_OID
+    }
+
+    async fn current_oid(&self) -> Result<u32> {
+        let query = "SELECT oid FROM pg_database WHERE datname = current_database()";
+        Ok(self.client.query_one(query, &[]).await?.try_get(0)?)
+    }
+
+    async fn install_triggers(&self) -> Result<()> {
         Ok(self.client.batch_execute(concat!(include_str!("triggers.sql"), include_str!("migrations.sql"))).await?)
     }
 
     /// Applies the triggers to outboxes, which have a publication, and to the tables of subscriptions and schedules.
-    pub(super) async fn watch(&self, watched: &[(&TableName, Option<&str>)]) -> Result<()> {
-        for (table, publication) in watched {
+    pub(super) async fn watch(&mut self, watched: &[(&TableName, Option<&str>)]) -> Result<()> {
+        self.watched.extend(watched.iter().map(|(table, name)| (table.to_string(), name.map(str::to_owned))));
+        self.attach().await
+    }
+
+    async fn attach(&self) -> Result<()> {
+        for (table, publication) in &self.watched {
             let insert = "INSERT INTO information_schema.pillion_dev_watched VALUES ($1, $2)";
-            self.client.execute(insert, &[&table.to_string(), publication]).await?;
+            self.client.execute(insert, &[table, publication]).await?;
         }
         let attach = "SELECT information_schema.pillion_dev_attach(relid) FROM pg_stat_user_tables";
         Ok(self.client.batch_execute(attach).await?)
+    }
+
+    /// Creates a slot that is missing. Its stream begins with the rows that the publication's outboxes have.
+    pub(super) async fn create_slot(&self, slot: &str, publication: &str) -> Result<()> {
+        if self.client.query("SELECT FROM pg_replication_slots WHERE slot_name = $1", &[&slot]).await?.is_empty() {
+            // It must be committed before the slot exists.
+            let create = "SELECT information_schema.pillion_dev_try(
+                format('CREATE PUBLICATION %I WITH (publish = insert, publish_via_partition_root)', $1::text))";
+            self.client.execute(create, &[&publication]).await?;
+            self.client
+                .execute("SELECT information_schema.pillion_dev_create_slot($1, $2)", &[&slot, &publication])
+                .await?;
+        }
+        Ok(())
     }
 
     /// A number that changes with the relations, columns, schemas and publications; `None` while a table is being changed.
     pub(super) async fn schema_version(&self) -> Result<Option<i64>> {
         let query = "SELECT sum(oid::int8)::int8
             FROM (SELECT oid FROM pg_class WHERE relpersistence <> 't' UNION ALL SELECT oid FROM pg_namespace
+                UNION ALL SELECT oid FROM pg_database WHERE datname = current_database()
                 UNION ALL SELECT oid FROM pg_publication UNION ALL SELECT oid FROM pg_publication_rel
                 UNION ALL SELECT hashtext(attname)::oid FROM pg_attribute JOIN pg_class ON oid = attrelid
                     WHERE attrelid >= 16384 AND relpersistence <> 't') objects
@@ -66,7 +137,7 @@ impl Database {
         Ok(self.client.query_one(query, &[]).await?.try_get(0)?)
     }
 
-    /// Returns or removes the tables that were set aside for Prisma, once it is clear whether it migrates.
+    /// Returns or removes the tables that were set aside for Prisma.
     pub(super) async fn settle(&self) -> Result<()> {
         Ok(self.client.batch_execute("SELECT information_schema.pillion_dev_settle()").await?)
     }
@@ -81,7 +152,7 @@ impl Database {
     pub(super) async fn state_of(&self, table: &TableName) -> Result<TableState> {
         let query = "SELECT CASE WHEN relation IS NOT NULL
                 THEN starts_with(obj_description(relation, 'pg_class'), 'pillion: ') IS TRUE END,
-            CASE WHEN to_regnamespace(quote_ident($1)) IS NULL THEN true
+            CASE WHEN to_regnamespace(quote_ident($1)) IS NULL OR ($1 = 'public' AND to_regnamespace('pillion_aside') IS NOT NULL) THEN true
                 ELSE (SELECT is_created FROM information_schema.pillion_dev_claimed WHERE name = $1 || '.' || $2) END
             FROM to_regclass(quote_ident($1) || '.' || quote_ident($2)) relation";
         let row = self.client.query_one(query, &[&table.schema, &table.name]).await?;
@@ -106,7 +177,8 @@ impl Database {
         Ok(outboxes.iter().find(|outbox| comment.ends_with(&format!(" {outbox}"))))
     }
 
-    /// Replaces pillion's table of scheduled events if it is empty, and its outbox was recreated with other columns.
+    /// Replaces pillion's table of scheduled events if its outbox was recreated with other columns. If an event does not
+    /// fit them, the table stays and the connector reports the difference.
     pub(super) async fn replace_if_outdated(
         &mut self,
         table: &TableName,
@@ -122,10 +194,25 @@ impl Database {
             self.client.query_opt(query, &[&table.schema, &table.name, &outbox.schema, &outbox.name]).await?;
         let Some(quoted) = outdated.map(|row| row.try_get::<_, String>(0)).transpose()? else { return Ok(()) };
         let transaction = self.client.transaction().await?;
-        transaction.batch_execute(&format!("LOCK {quoted}")).await?;
-        if transaction.query(&format!("SELECT FROM {quoted} LIMIT 1"), &[]).await?.is_empty() {
-            transaction.batch_execute(&format!("DROP TABLE {quoted};\n{create}")).await?;
+        let keep = format!("CREATE TEMPORARY TABLE pillion_dev_kept ON COMMIT DROP AS TABLE {quoted}");
+        // The outbox may have rejected an event because of the old columns.
+        let retry = "UPDATE pillion_dev_kept SET error = NULL";
+        transaction.batch_execute(&format!("LOCK {quoted}; {keep}; {retry}; DROP TABLE {quoted};\n{create}")).await?;
+        let copy = "SELECT information_schema.pillion_dev_copy(to_regclass('pillion_dev_kept'), to_regclass($1))";
+        if transaction.query_one(copy, &[&quoted]).await?.try_get(0)? {
+            transaction.commit().await?;
         }
-        Ok(transaction.commit().await?)
+        Ok(())
     }
+}
+
+/// The token is cancelled when the connection ends.
+async fn connect(url: &str, database: &str) -> Result<(Client, CancellationToken), tokio_postgres::Error> {
+    let mut config: tokio_postgres::Config = url.parse()?;
+    config.dbname(database).application_name("pillion").options("-c lock_timeout=500ms -c statement_timeout=30s");
+    let (client, connection) = config.connect(NoTls).await?;
+    let closed = CancellationToken::new();
+    let guard = closed.clone().drop_guard();
+    tokio::spawn(async move { (connection.await, drop(guard)) });
+    Ok((client, closed))
 }

@@ -147,30 +147,90 @@ BEGIN
     THEN
         -- It is held until Prisma disconnects.
         PERFORM pg_advisory_lock_shared(hashtext('pillion_aside'));
+        -- No table is recreated in public while this schema exists.
+        PERFORM pillion_dev_try('CREATE SCHEMA pillion_aside');
         PERFORM pillion_dev_move('public', 'pillion_aside');
-        INSERT INTO pillion_dev_claimed SELECT 'public.' || relname, true FROM pillion_dev_provided WHERE nspname = 'pillion_aside'
-        ON CONFLICT (name) DO UPDATE SET is_created = true;
     END IF;
     RETURN pillion_dev_version();
 END $$;
 
--- Removes the tables that were set aside if Prisma has created or reset something. Returns them if it has left without that.
+-- Copies scheduled or received events into a table's successor, in order and by column name. Returns false, and copies
+-- nothing, if the successor rejects one.
+CREATE OR REPLACE FUNCTION pillion_dev_copy(source regclass, target regclass) RETURNS boolean
+LANGUAGE plpgsql SET search_path = information_schema AS $$
+BEGIN
+    EXECUTE (SELECT format('INSERT INTO %s (%s) SELECT %s FROM %s ORDER BY seq', target, string_agg(quote_ident(attname), ', '),
+            string_agg(format(CASE
+                WHEN s.atttypid = t.atttypid THEN '%I'
+                WHEN t.atttypid = 'bytea'::regtype THEN 'convert_to(%I::text, ''UTF8'')'
+                WHEN s.atttypid = 'bytea'::regtype THEN 'convert_from(%I, ''UTF8'')::%s'
+                ELSE '%I::text::%s' END, attname, format_type(t.atttypid, -1)), ', '), source)
+        FROM pg_attribute s JOIN pg_attribute t USING (attname)
+        WHERE s.attrelid = source AND t.attrelid = target AND t.attnum > 0 AND NOT t.attisdropped AND t.attidentity = '');
+    RETURN true;
+EXCEPTION WHEN data_exception OR integrity_constraint_violation OR syntax_error_or_access_rule_violation THEN
+    RETURN false;
+END $$;
+
+-- Gives the tables that were set aside the fate that they would have had in public: a reset drops them, and they give way
+-- to a table of the same name. The others return when Prisma has left.
 CREATE OR REPLACE FUNCTION pillion_dev_settle() RETURNS void LANGUAGE plpgsql SET search_path = information_schema AS $$
 DECLARE
     aside oid := to_regnamespace('pillion_aside');
-    home oid := to_regnamespace('public');
     has_left boolean;
+    is_reset boolean;
+    it record;
 BEGIN
     IF aside IS NULL THEN
         RETURN;
     END IF;
     has_left := pg_try_advisory_xact_lock(hashtext('pillion_aside'));
-    IF home IS NULL OR home > aside OR EXISTS (SELECT FROM pg_class WHERE relnamespace = home AND oid > aside) THEN
-        PERFORM pillion_dev_remove(ARRAY(SELECT relation FROM pillion_dev_provided WHERE nspname = 'pillion_aside'));
-    ELSIF has_left THEN
+    is_reset := NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = 'public' AND oid < aside);
+    FOR it IN SELECT relation, successor, obj_description(successor, 'pg_class') = obj_description(relation, 'pg_class')
+            AND EXISTS (SELECT FROM pg_attribute WHERE attrelid = relation AND attidentity <> '') AS has_same_events
+        FROM pillion_dev_provided, to_regclass('public.' || quote_ident(relname)) successor
+        WHERE nspname = 'pillion_aside' AND (is_reset OR successor IS NOT NULL)
+    LOOP
+        IF (CASE WHEN is_reset THEN true WHEN it.has_same_events THEN pillion_dev_copy(it.relation, it.successor) END) THEN
+            EXECUTE format('TRUNCATE %s', it.relation);
+        END IF;
+        PERFORM pillion_dev_remove(ARRAY[it.relation]);
+    END LOOP;
+    IF has_left THEN
         PERFORM pillion_dev_move('pillion_aside', 'public');
-        DELETE FROM pillion_dev_claimed WHERE name IN (SELECT name FROM pillion_dev_provided);
+        PERFORM pillion_dev_try('DROP SCHEMA pillion_aside');
     END IF;
-    PERFORM pillion_dev_try('DROP SCHEMA pillion_aside') WHERE NOT EXISTS (SELECT FROM pg_class WHERE relnamespace = aside);
 END $$;
 SELECT pillion_dev_settle();
+
+-- Replaces the slot that was dropped with the database. A migration may have written events already, which the new slot
+-- would omit, so they are written again. The locks keep a row from being both rewritten and streamed.
+CREATE OR REPLACE FUNCTION pillion_dev_create_slot(slot name, of_publication text) RETURNS void
+LANGUAGE plpgsql SET search_path = information_schema SET session_replication_role = replica AS $$
+DECLARE
+    locked regclass[] := ARRAY(SELECT DISTINCT relation FROM pillion_dev_outboxes WHERE publication = of_publication);
+    it record;
+BEGIN
+    FOR it IN SELECT unnest(locked) AS relation LOOP
+        EXECUTE format('LOCK %s IN EXCLUSIVE MODE', it.relation);
+    END LOOP;
+    PERFORM pg_create_logical_replication_slot(slot, 'pgoutput');
+    BEGIN
+        FOR it IN SELECT DISTINCT relation, CASE relkind WHEN 'r' THEN 'ONLY' END AS scope,
+                (SELECT string_agg(quote_ident(attname), ', ') FROM pg_attribute
+                    WHERE attrelid = relation AND attnum > 0 AND NOT attisdropped AND attgenerated = '') AS columns
+            FROM pillion_dev_outboxes JOIN pg_class ON oid = relation WHERE publication = of_publication
+        LOOP
+            IF it.relation <> ALL (locked) THEN
+                RAISE 'table % was created together with the slot, so both are examined again', it.relation;
+            END IF;
+            PERFORM pillion_dev_attach(it.relation);
+            EXECUTE format('WITH taken AS (DELETE FROM %s %s RETURNING *)
+                INSERT INTO %2$s (%3$s) OVERRIDING SYSTEM VALUE SELECT %3$s FROM taken', it.scope, it.relation, it.columns);
+        END LOOP;
+    EXCEPTION WHEN OTHERS OR query_canceled THEN
+        -- A rollback does not remove a slot.
+        PERFORM pg_drop_replication_slot(slot);
+        RAISE;
+    END;
+END $$;

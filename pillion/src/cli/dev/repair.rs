@@ -24,10 +24,12 @@ pub(super) struct Repair {
     subscriptions: Vec<DevSubscription>,
     /// The schema's version, and the time at which it was first seen.
     schema: (Option<i64>, Instant),
-    /// The version for which the tables were last recreated, and the indexes of the connectors whose outboxes existed.
+    /// The version for which the tables were last recreated, and the indexes of the connectors that may be restarted.
     repaired: (Option<i64>, Vec<usize>),
     /// The copies of replaced tables that have been logged.
     replaced: Vec<String>,
+    /// Whether the database was recreated, and some connector is not prepared for that yet.
+    lacks_slots: bool,
 }
 
 impl Repair {
@@ -39,6 +41,7 @@ impl Repair {
             schema: (None, Instant::now()),
             repaired: (None, Vec::new()),
             replaced: Vec::new(),
+            lacks_slots: false,
         }
     }
 
@@ -55,7 +58,14 @@ impl Repair {
     pub(super) async fn run(&mut self, sidecar: &mut Sidecar) -> Result<()> {
         let mut logged = None;
         loop {
-            if let Ok(ended) = timeout(CHECK_INTERVAL, sidecar.ended()).await
+            let waiting = async {
+                tokio::select! {
+                    ended = sidecar.ended() => return ended,
+                    () = self.database.closed() => self.subscriptions.iter().for_each(DevSubscription::stand_by),
+                }
+                sidecar.ended().await
+            };
+            if let Ok(ended) = timeout(CHECK_INTERVAL, waiting).await
                 && !self.connectors.iter_mut().any(|connector| connector.take_over(sidecar))
             {
                 return ended;
@@ -75,7 +85,14 @@ impl Repair {
     }
 
     async fn check(&mut self) -> Result<()> {
-        self.database.reconnect_if_closed().await?;
+        if self.database.reconnect().await? {
+            tracing::warn!("the database was recreated, and is set up again");
+            self.lacks_slots = true;
+        }
+        for connector in self.connectors.iter_mut().filter(|_| self.lacks_slots) {
+            connector.adopt_if_recreated(&self.database).await?;
+        }
+        self.lacks_slots = false;
         self.database.settle().await?;
         let current = self.database.schema_version().await?;
         if current != self.schema.0 {
@@ -106,10 +123,10 @@ impl Repair {
 }
 
 /// A table that the developer's migration will create must not exist, so only pillion's own are recreated.
-/// Returns whether the connector's outboxes exist.
+/// Returns whether a restart can help: the connector's outboxes exist, or a table connector may have lost its slot.
 async fn recreate_tables(database: &mut Database, connector: &ConnectorConfig) -> Result<bool> {
     if connector.capture.is_enabled() {
-        return Ok(false);
+        return Ok(database.is_recreated());
     }
     let mut missing = Source { tables: Vec::new(), ..connector.source() };
     let mut is_complete = true;

@@ -53,6 +53,11 @@ impl DevSubscription {
         self.status.snapshot().state == SubscriptionState::Starting
     }
 
+    /// Waits for the next check. In a recreated database, it would otherwise start without its offsets.
+    pub(super) fn stand_by(&self) {
+        self.term.send_if_modified(|term| term.take().is_some());
+    }
+
     /// `is_settled` says that no migration seems to be running.
     pub(super) async fn check(&self, database: &Database, is_settled: bool) -> Result<()> {
         self.follow(database.state_of(&self.config.table).await?, is_settled);
