@@ -10,6 +10,7 @@ use tokio::sync::watch;
 
 use crate::postgres::Lsn;
 use crate::progress::Reached;
+use crate::progress::mark::SharedMark;
 
 mod schedule;
 mod stream;
@@ -123,6 +124,7 @@ struct Shared {
     pause: Mutex<Option<Pause>>,
     is_slot_lost: AtomicBool,
     prune_error: Mutex<Option<String>>,
+    mark: SharedMark,
     suspended_since_ms: watch::Sender<Option<i64>>,
     tables: tables::Tables,
     schedule: schedule::Schedule,
@@ -212,6 +214,10 @@ impl Status {
 
     pub(crate) fn stream(&self) -> &stream::StreamHandle {
         &self.shared.stream
+    }
+
+    pub(crate) fn mark(&self) -> &SharedMark {
+        &self.shared.mark
     }
 
     pub(crate) fn start_stage(&self) -> StartStage {

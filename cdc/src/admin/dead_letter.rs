@@ -29,7 +29,8 @@ mod tests;
 /// What `pg_logical_emit_message` is called in place of a table.
 const EMITTED: &str = "pg_logical_emit_message";
 /// The commit must be durable before the letter counts as replayed, and a lost client must not keep the row locked.
-const BEGIN: &str = "begin; set local idle_in_transaction_session_timeout = '60s';
+/// The isolation level lets it see the receipt of a concurrent replay.
+const BEGIN: &str = "begin isolation level read committed; set local idle_in_transaction_session_timeout = '60s';
     select set_config('synchronous_commit', 'on', true) where current_setting('synchronous_commit') = 'off'";
 
 /// A dead letter's value: see [`crate::router`] for how it is written.
@@ -189,6 +190,36 @@ impl<'a> RowWriter<'a> {
         let transaction = client.query_one("select txid_current()", &[]).await?.try_get(0)?;
         let id = letter.row.as_ref().and_then(|row| row.get(&config.router.event_id)?.as_str());
         Ok((is_replaced, Attempt { transaction, row: id.filter(|id| id.len() <= 1024).map(str::to_owned) }))
+    }
+
+    /// Whether a transaction with this receipt has committed.
+    pub(super) async fn has_receipt(&self, receipt: &str) -> Result<bool, WriteBackError> {
+        let query = "select exists (select from pg_description where classoid = 'pg_largeobject'::regclass and description = $1)";
+        Ok(self.control.client().query_one(query, &[&receipt]).await?.try_get(0)?)
+    }
+
+    /// Adds a receipt to the open transaction. Returns false if it exists already.
+    ///
+    /// A receipt is the comment of an empty large object, the only durable thing that a role can create without a grant.
+    pub(super) async fn add_receipt(&self, receipt: &str) -> Result<bool, WriteBackError> {
+        let client = self.control.client();
+        let lock = "select has_function_privilege('lo_create(oid)', 'execute') from pg_advisory_xact_lock(hashtextextended($1, 0))";
+        let may_create: bool = client.query_one(lock, &[&receipt]).await?.try_get(0)?;
+        if self.has_receipt(receipt).await? {
+            return Ok(false);
+        }
+        if !may_create {
+            tracing::warn!("the replay has no receipt and can be repeated, because the role may not execute lo_create");
+            return Ok(true);
+        }
+        let object: u32 = client.query_one("select lo_create(0)", &[]).await?.try_get(0)?;
+        // Without the grant, pg_dump would fail for other roles.
+        let describe = format!(
+            "comment on large object {object} is {}; grant select on large object {object} to public",
+            literal(receipt)
+        );
+        client.batch_execute(&describe).await?;
+        Ok(true)
     }
 
     pub(super) async fn commit(self) -> Result<(), WriteBackError> {

@@ -149,6 +149,7 @@ impl<S: ReplicationSource, C: Cluster> Engine<S, C> {
         let (confirmed, may_adopt) = (server.slot.confirmed, self.config.adopt_slot && !server.slot.is_pending);
         let is_adopted = may_adopt && publisher.progress().is_some_and(|stored| stored.slot_limit() < confirmed);
         let beginning = Beginning { confirmed, published: published.clone(), published_to, is_adopted };
+        start::set_mark(&self.config, &server, publisher.progress(), &published);
         self.config.status.set_state(State::Streaming);
         self.config.status.add_session();
         let mut stream = Stream::start(via, (session, beginning), (&mut publisher, &mut self.broker), refusals);

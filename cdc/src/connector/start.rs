@@ -3,8 +3,11 @@
 //! The connector decides this after it has taken the slot and fenced its predecessor. Doctor makes the same decision from
 //! what it can read without doing either.
 
-use crate::config::{ConfigError, ConnectorConfig};
+use md5::{Digest, Md5};
+
+use crate::config::{ConfigError, ConnectorConfig, Delivery, OnError, SnapshotMode, SourceMode};
 use crate::postgres::{Lsn, ServerIdentity};
+use crate::progress::mark::Mark;
 use crate::progress::{self, Choices, Progress, SourceName, StartError};
 use crate::source::polling::window::Origin;
 
@@ -39,6 +42,35 @@ pub(crate) fn start_position(
         }
         error => error,
     })
+}
+
+/// Keeps the mark if a session that starts at `published` continues exactly where `stored` ended, or else begins a new one.
+pub(crate) fn set_mark(
+    config: &ConnectorConfig,
+    server: &ServerIdentity,
+    stored: Option<&Progress>,
+    published: &Progress,
+) {
+    let shared = config.status.mark();
+    if config.on_error == OnError::Skip || config.capture.is_enabled() {
+        return shared.set(None);
+    }
+    let is_continuous = match config.delivery {
+        // Nothing is stored, so only this process's earlier sessions count.
+        Delivery::AtLeastOnce => server.slot.confirmed <= published.end_lsn,
+        // Without these settings, a gap fails the start.
+        Delivery::ExactlyOnce => !(config.adopt_slot || config.accept_timeline) || stored == Some(published),
+    };
+    let mut tables = Vec::from_iter(config.tables.iter().map(ToString::to_string));
+    tables.sort_unstable();
+    let digest = Md5::digest([config.publication.clone(), tables.join("\0")].join("\0"));
+    let scope = u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]]);
+    if !is_continuous || shared.get().is_none_or(|mark| mark.scope != scope) {
+        let source = &config.source_options;
+        let polls_all = (source.mode, source.snapshot) == (SourceMode::Polling, SnapshotMode::Initial);
+        let has_snapshot = server.slot.is_pending || polls_all && published.snapshot.is_none();
+        shared.set(Some(Mark { since: server.slot.first_transaction, has_snapshot, scope, letters: None }));
+    }
 }
 
 /// Checks that the stored progress was written with the same `capture`: the two kinds count rows differently.

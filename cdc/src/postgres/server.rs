@@ -36,6 +36,8 @@ pub(crate) struct SlotPosition {
     /// Whether it is still to be made, once it is written down that the rows before it come first
     /// ([`crate::source::snapshot`]); `confirmed` is then where they begin.
     pub(crate) is_pending: bool,
+    /// A transaction id, with its epoch, such that this and every later transaction commits after `confirmed`.
+    pub(crate) first_transaction: i64,
 }
 
 /// Connects and asks who answers; nothing is streamed yet, and the slot is not taken.

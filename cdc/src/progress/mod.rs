@@ -8,6 +8,7 @@
 //! Invariant: a slot is never confirmed beyond a committed progress record.
 
 pub(crate) mod delta;
+pub(crate) mod mark;
 mod overlap;
 mod reading;
 mod record;

@@ -18,7 +18,7 @@ fn progress(commit_lsn: u64, ordinal: u64, end_lsn: u64) -> Progress {
 }
 
 fn server(confirmed: u64, is_new: bool) -> ServerIdentity {
-    let slot = SlotPosition { confirmed: Lsn::new(confirmed), is_new, is_pending: false };
+    let slot = SlotPosition { confirmed: Lsn::new(confirmed), is_new, ..SlotPosition::default() };
     ServerIdentity { system_id: "7".to_owned(), timeline: 1, ancestors: None, flush_lsn: Lsn::new(1000), slot }
 }
 

@@ -56,7 +56,7 @@ impl ReplicationSource for ScriptedSource {
     type Session = ScriptedSession;
 
     async fn open(&mut self, resume: Option<&Resume>) -> Result<(ServerIdentity, ScriptedSession), ReplicationError> {
-        let slot = SlotPosition { confirmed: Lsn::ZERO, is_new: true, is_pending: false };
+        let slot = SlotPosition { confirmed: Lsn::ZERO, is_new: true, ..SlotPosition::default() };
         let server = ServerIdentity {
             system_id: "7".to_owned(),
             timeline: 1,

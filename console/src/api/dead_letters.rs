@@ -160,7 +160,7 @@ pub(super) async fn replay(
     }
     let (scope, record) = change.find(&api, &memory).await?;
     let mut resolver = Resolver::open(&scope.client, &scope.topic, record_bytes(&memory)).await?;
-    resolver.load([Letter(&record).id()].into()).await?;
+    resolver.load(&[&record]).await?;
     let outcome = match &scope.connector {
         Some(connector) => resolver.replay_row(&connector.config, &record, &change.correction).await?,
         None => resolver.replay_record(&record, &change.correction).await?,
@@ -181,7 +181,7 @@ pub(super) async fn dismiss(
 ) -> Result<Json<Value>, ApiError> {
     let (scope, record) = change.find(&api, &memory).await?;
     let mut resolver = Resolver::open(&scope.client, &scope.topic, record_bytes(&memory)).await?;
-    resolver.load([Letter(&record).id()].into()).await?;
+    resolver.load(&[&record]).await?;
     resolver.dismiss(&[Letter(&record).id()]).await?;
     Ok(Json(json!({ "state": resolver.state(&record) })))
 }

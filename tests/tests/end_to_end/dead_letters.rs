@@ -268,3 +268,80 @@ async fn a_share_groups_letter_is_redelivered_once_and_not_to_other_groups() -> 
     assert_eq!(place(&open_letter(&broker.cli("dead-letter list --topic dlq.jobs --state open -J")).await?), "0:0");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_without_access_to_the_states_replays_each_letter_once() -> Result<()> {
+    let (postgres, data) = (Server::start().await?, tempfile::tempdir()?);
+    Pillion::new("outbox init --apply --role relay --postgres").arg(postgres.url()).succeed().await?;
+    let sql = postgres.connect().await?;
+    Rows::of("bad name").numbered(1..=3).insert(&sql).await?;
+    sql.batch_execute("GRANT INSERT ON outbox TO relay; ALTER ROLE relay PASSWORD 'secret'").await?;
+    let acls = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "ui.login=false"];
+    let open = ["super.users=User:ANONYMOUS", "on.error=dead-letter"];
+    let mut run = Pillion::server("run --postgres").arg(postgres.url()).data(&data).set(acls).set(open).start().await?;
+    let list = run.cli("dead-letter list -J");
+    wait_for("the letters", || async { Ok((list.succeed().await?.lines().count() == 3).then_some(())) }).await?;
+    run.cli("acl grant ANONYMOUS --operation read --topic").arg(LETTERS).succeed().await?;
+    run.cli("dead-letter replay 0:0 -c aggregatetype=t --postgres").arg(postgres.url()).succeed().await?;
+    run.terminate().await?;
+
+    let mut broker = Pillion::server("broker").data(&data).set(acls).start().await?;
+    let url = postgres.url();
+    let url = format!("postgresql://relay:secret@{}", url.rsplit_once('@').context("no user")?.1);
+    let replay = broker.cli("dead-letter replay -J -c aggregatetype=t --postgres").arg(&url);
+    let done = async |replay: Pillion| {
+        let results = replay.json().await?;
+        anyhow::Ok(Value::from_iter(results.as_array().into_iter().flatten().map(|result| result["done"].clone())))
+    };
+    let already = "already replayed";
+    assert_eq!(done(replay.clone().args(["0:0", "0:1"])).await?, json!([already, "replaced"]));
+    // Neither pruning nor a concurrent replay lets a letter through again.
+    sql.batch_execute("DELETE FROM outbox; ALTER TABLE outbox DROP CONSTRAINT outbox_pkey").await?;
+    let all = replay.clone().arg("--all");
+    tokio::try_join!(all.succeed(), all.succeed(), all.succeed())?;
+    assert_eq!(sql.query("SELECT FROM outbox", &[]).await?.len(), 1);
+    assert_eq!(done(replay.args(["0:1", "--force"])).await?, json!(["wrote"]));
+    broker.terminate().await?;
+
+    let broker = Pillion::server("broker").data(&data).start().await?;
+    let replay = broker.cli("dead-letter replay --all -J -c aggregatetype=t --postgres").arg(postgres.url());
+    assert_eq!(done(replay).await?, json!([already, already]));
+    assert_eq!(broker.cli("dead-letter list --state open -J").succeed().await?, "");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_copies_of_a_letter_without_a_topic_id_are_one_letter() -> Result<()> {
+    let broker = Pillion::server("broker").start().await?;
+    let run = async |line: &str| broker.cli(line).succeed().await;
+    run("topic create jobs retry dlq.jobs --partitions 1").await?;
+    run("group config workers --set share.isolation.level=read_committed").await?;
+    let produce =
+        async |topic, record: Value| broker.cli("produce -J").arg(topic).input(format!("{record}\n")).succeed().await;
+    let now = std::time::UNIX_EPOCH.elapsed()?.as_millis() as i64;
+    // A letter as Kafka writes it.
+    let letter = async |offset: &str, value: Option<&str>, age: i64| {
+        let headers =
+            [("group", "workers"), ("topic", "jobs"), ("partition", "0"), ("offset", offset), ("message", "no")];
+        let headers = headers.map(|(name, value)| json!({ "key": format!("__dlq.errors.{name}"), "value": value }));
+        produce("dlq.jobs", json!({ "value": value, "timestamp": now - age, "headers": headers })).await
+    };
+    let replay = async |which: &str| run(&format!("dead-letter replay --topic dlq.jobs --to retry {which}")).await;
+    // The topic was recreated between the first letter of offset 0 and the other two, and between "a" and "b".
+    produce("jobs", json!({ "value": "stored", "timestamp": now - 50 })).await?;
+    for (offset, value, age) in [("0", None, 60), ("0", None, 40), ("0", None, 39)] {
+        letter(offset, value, age).await?;
+    }
+    for (offset, value, age) in [("1", "a", 30), ("1", "a", 29), ("1", "b", 28), ("2", "c", 27), ("2", "c", 26)] {
+        letter(offset, Some(value), age).await?;
+    }
+    run("dead-letter dismiss 0:6 --topic dlq.jobs").await?;
+    replay("0:0 --payload lost").await?;
+    replay("--all").await?;
+    letter("1", Some("a"), 0).await?;
+    assert!(replay("--all").await?.starts_with("already replayed"));
+    assert_eq!(run("dead-letter list --topic dlq.jobs --state open -J").await?, "");
+    replay("0:4 --force --payload forced").await?;
+    assert_eq!(run("consume retry --read-committed -n 5").await?, "lost\nstored\na\nb\nforced\n");
+    Ok(())
+}

@@ -8,6 +8,7 @@ use tempfile::TempDir;
 use tokio_postgres::Client;
 
 const RETENTION: &str = "outbox.retention.ms=1000";
+const UNPROVEN: &str = "nothing shows that they were published";
 
 struct Outbox {
     sql: Client,
@@ -42,6 +43,13 @@ impl Outbox {
         wait_for(keys, || async { Ok((self.keys().await? == keys).then_some(())) }).await.with_context(|| run.log())
     }
 
+    /// Checks that retention deletes a new row, keeps exactly `keys`, and reports `reason`.
+    async fn assert_kept(&self, run: &Running, keys: &str, reason: &str) -> Result<()> {
+        until_reported(run, reason).await?;
+        self.insert_old("order", "new").await?;
+        self.until_keys(run, keys).await
+    }
+
     /// Returns the notes of `outbox prune`.
     async fn prune(&self, run: &Running) -> Result<String> {
         let (code, _, notes) =
@@ -49,6 +57,12 @@ impl Outbox {
         assert_eq!(code, 0, "{notes}");
         Ok(notes)
     }
+}
+
+async fn until_published(run: &Running, key: &str) -> Result<()> {
+    let consume = run.cli("consume outbox.event.order --read-committed -e -f %k\\n");
+    let has_key = || async { Ok(consume.output().await?.1.lines().any(|line| line == key).then_some(())) };
+    wait_for(key, has_key).await.with_context(|| run.log())
 }
 
 async fn until_reported(run: &Running, text: &str) -> Result<()> {
@@ -149,6 +163,144 @@ async fn retention_keeps_the_rows_from_before_the_publication() -> Result<()> {
     let run = outbox.server(&[RETENTION]).start().await?;
     until_reported(&run, "before public.outbox joined the publication").await?;
     assert_eq!(outbox.keys().await?, "early");
+    outbox.prune(&run).await?;
+    assert_eq!(outbox.keys().await?, "");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_keeps_the_rows_that_were_written_without_a_slot() -> Result<()> {
+    let outbox = Outbox::new().await?;
+    let recreate_slot = async |key| {
+        let drop = "SELECT pg_drop_replication_slot('pillion')";
+        wait_for("the slot's release", || async { Ok(outbox.sql.batch_execute(drop).await.ok()) }).await?;
+        outbox.insert_old("order", key).await?;
+        Pillion::new("outbox init --apply --postgres").arg(outbox.postgres.url()).succeed().await
+    };
+    recreate_slot("first").await?;
+    outbox.insert_old("order", "backlog").await?;
+    let mut run = outbox.server(&[RETENTION]).start().await?;
+    outbox.assert_kept(&run, "first", UNPROVEN).await?;
+    outbox.sql.batch_execute("ALTER TABLE outbox ADD salt float8 DEFAULT random()").await?;
+    outbox.assert_kept(&run, "first", "their table was rewritten").await?;
+    outbox.prune(&run).await?;
+    run.terminate().await?;
+
+    recreate_slot("gap").await?;
+    let mut run = outbox.server(&[RETENTION, "adopt.slot=true"]).start().await?;
+    outbox.assert_kept(&run, "gap", UNPROVEN).await?;
+    run.kill().await?;
+    outbox.insert_old("order", "backlog").await?;
+    let run = outbox.server(&[RETENTION]).start().await?;
+    outbox.assert_kept(&run, "gap", UNPROVEN).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_deletes_the_rows_of_earlier_runs_unless_one_could_skip() -> Result<()> {
+    let outbox = Outbox::new().await?;
+    outbox.sql.batch_execute("SELECT pg_drop_replication_slot('pillion')").await?;
+    outbox.insert_old("order", "snapshot").await?;
+    let mut run = outbox.server(&["snapshot=initial", "on.error=dead-letter"]).start().await?;
+    until_published(&run, "snapshot").await?;
+    outbox.insert_old("bad name", "letter").await?;
+    outbox.insert_old("order", "streamed").await?;
+    until_published(&run, "streamed").await?;
+    run.cli("topic alter outbox.dead-letter --set retention.ms=-1").succeed().await?;
+    run.cli("dead-letter dismiss --all").succeed().await?;
+    run.kill().await?;
+    let mut run = outbox.server(&[RETENTION]).start().await?;
+    outbox.until_keys(&run, "").await?;
+    run.terminate().await?;
+
+    let mut run = outbox.server(&["on.error=skip"]).start().await?;
+    outbox.insert_old("bad name", "skipped").await?;
+    outbox.insert_old("order", "sent").await?;
+    until_published(&run, "sent").await?;
+    run.terminate().await?;
+    let run = outbox.server(&[RETENTION]).start().await?;
+    outbox.assert_kept(&run, "sent skipped", UNPROVEN).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_keeps_the_rows_of_letters_that_are_gone() -> Result<()> {
+    let outbox = Outbox::new().await?;
+    let removals = ["topic records delete outbox.dead-letter --before end", "topic delete outbox.dead-letter"];
+    for removal in removals {
+        outbox.insert_old("bad name", "bad").await?;
+        outbox.insert_old("order", "good").await?;
+        let mut run = outbox.server(&[RETENTION, "on.error=dead-letter"]).start().await?;
+        outbox.until_keys(&run, "bad").await?;
+        run.cli(removal).succeed().await?;
+        outbox.assert_kept(&run, "bad", UNPROVEN).await?;
+        outbox.prune(&run).await?;
+        run.terminate().await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_keeps_the_rows_that_the_publication_or_the_table_list_omitted() -> Result<()> {
+    let outbox = Outbox::new().await?;
+    let mut run = outbox.server(&[RETENTION]).start().await?;
+    outbox.insert_old("order", "good").await?;
+    outbox.until_keys(&run, "").await?;
+    run.terminate().await?;
+    outbox.sql.batch_execute("ALTER PUBLICATION pillion_outbox DROP TABLE outbox").await?;
+    outbox.insert_old("order", "early").await?;
+    let all =
+        "DROP PUBLICATION pillion_outbox; CREATE PUBLICATION pillion_outbox FOR ALL TABLES WITH (publish = insert);
+        CREATE TABLE other (LIKE outbox INCLUDING ALL)";
+    outbox.sql.batch_execute(all).await?;
+    let mut run = outbox.server(&[RETENTION]).start().await?;
+    outbox.assert_kept(&run, "early", "joined the publication").await?;
+    outbox.prune(&run).await?;
+    run.terminate().await?;
+
+    let mut run = outbox.server(&["table.include.list=public.other"]).start().await?;
+    outbox.insert_old("order", "unlisted").await?;
+    Rows::of("order").table("other").key("listed").insert(&outbox.sql).await?;
+    until_published(&run, "listed").await?;
+    run.terminate().await?;
+    let run = outbox.server(&[RETENTION, "table.include.list=public.other,public.outbox"]).start().await?;
+    outbox.assert_kept(&run, "unlisted", UNPROVEN).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_keeps_the_rows_before_a_poller_or_an_at_least_once_run() -> Result<()> {
+    for settings in [["source.mode=polling", "adopt.slot=true"], ["delivery=at-least-once", "on.error=stop"]] {
+        let outbox = Outbox::new().await?;
+        outbox.sql.batch_execute("SELECT pg_drop_replication_slot('pillion')").await?;
+        outbox.insert_old("order", "early").await?;
+        let run = outbox.server(&[&[RETENTION][..], &settings].concat()).arg("--auto-init").start().await?;
+        outbox.assert_kept(&run, "early", UNPROVEN).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_command_keeps_the_rows_that_an_unreadable_letter_may_lack() -> Result<()> {
+    let (outbox, closed) = (Outbox::new().await?, HeldPort::any()?);
+    let (run, other) =
+        (outbox.server(&["on.error=dead-letter"]).start().await?, Pillion::server("broker").start().await?);
+    // The second is short, but not once it is escaped.
+    let large = "ALTER TABLE outbox ADD note text;
+        INSERT INTO outbox (id, aggregatetype, aggregateid, type, created_at, note) VALUES
+            (gen_random_uuid(), 'bad name', 'large', 'T', '2000-01-01', repeat('x', 600000)),
+            (gen_random_uuid(), 'bad name', 'escaped', 'T', '2000-01-01', repeat(chr(1), 100000))";
+    outbox.sql.batch_execute(large).await?;
+    for (address, note) in
+        [(closed.address().to_string(), "cannot be read"), (other.address().into(), "bootstrap.servers")]
+    {
+        outbox.insert_old("bad name", "small").await?;
+        outbox.insert_old("order", "good").await?;
+        let prune =
+            Pillion::new("outbox prune --older-than 1d -b").args([&address, "--postgres", &outbox.postgres.url()]);
+        let (code, _, notes) = prune.output().await?;
+        assert_eq!((code, &*outbox.keys().await?), (0, "escaped large"), "{notes}");
+        assert!(notes.contains("too large for a dead letter") && notes.contains(note), "{notes}");
+    }
+    let replay = run.cli("dead-letter replay --all -c aggregatetype=order --postgres").arg(outbox.postgres.url());
+    replay.succeed().await?;
     outbox.prune(&run).await?;
     assert_eq!(outbox.keys().await?, "");
     Ok(())

@@ -4,11 +4,13 @@
 //! any Kafka cluster can store them. [`States`] reads that topic, and a [`Resolver`] writes it.
 
 pub(super) mod access;
+mod copies;
 mod letter;
 mod redelivery;
 mod resolver;
 mod states;
 
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use pillion_client::{
@@ -22,6 +24,7 @@ pub use self::resolver::{Correction, Outcome, Resolver};
 pub use self::states::{LetterState, States, state_topic, transactional_id};
 use super::dead_letter::WriteBackError;
 use crate::config::{ConnectorConfig, OnError};
+use crate::progress::mark::{LetterPosition, letter_position};
 use crate::publish::KafkaCluster;
 use crate::readback::{Extent, ReadError, TopicReader, is_unknown};
 
@@ -225,6 +228,26 @@ pub(super) async fn each_open(
         }
     };
     scan_with_states((client, client), topic, READ_BYTES, pass_open).await
+}
+
+/// Counts the letters, in any state, that the connector named `source` wrote for the rows at `positions`.
+pub(super) async fn count_sent(
+    client: &Client,
+    config: &ConnectorConfig,
+    source: &str,
+    positions: RangeInclusive<LetterPosition>,
+) -> Result<u64, LetterError> {
+    let mut count = 0;
+    if has_letters(client, config).await? {
+        let add = |record: &ConsumedRecord| {
+            let position = letter_position(|name| record.headers.iter().find(|it| &*it.key == name)?.value.as_deref());
+            let is_sent = Letter(record).source() == Some(source) && position.is_some_and(|it| positions.contains(&it));
+            count += u64::from(is_sent);
+            Ok(())
+        };
+        scan(client, &config.dead_letter_topic, READ_BYTES, add).await?;
+    }
+    Ok(count)
 }
 
 async fn has_letters(client: &Client, config: &ConnectorConfig) -> Result<bool, LetterError> {

@@ -4,7 +4,8 @@
 //! can commit only while its view of them is current. A share group's record is in the same Kafka transaction as its
 //! state. A row's PostgreSQL transaction commits only after its id is stored, so a later resolver can check its outcome.
 //!
-//! A user who may not write the states can still replay a row, which needs only the database. Its letter stays open.
+//! A user who may not write the states can still replay a row, which needs only the database. Its letter stays open. So
+//! on a cluster with ACLs, the row's transaction also writes a receipt to the database, which every later replay checks.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -16,7 +17,7 @@ use pillion_client::{
 
 use super::redelivery::Redelivery;
 use super::states::{self, Entry, read_entries};
-use super::{Letter, LetterError, LetterId, LetterState, States, access, scan, state_topic, transactional_id};
+use super::{Letter, LetterError, LetterId, LetterState, States, access, copies, scan, state_topic, transactional_id};
 use crate::admin::dead_letter::{DeadLetter, RowWriter};
 use crate::config::ConnectorConfig;
 use crate::readback::is_unknown;
@@ -61,6 +62,13 @@ pub struct Resolver<'a> {
     topic: &'a str,
     /// Of the letters that were loaded last.
     entries: HashMap<LetterId, Entry>,
+    /// The other letters of the same failure, for those of them that have any.
+    copies: HashMap<LetterId, Vec<LetterId>>,
+    /// The letter whose earlier replays are ignored.
+    forced: Option<LetterId>,
+    /// Whether some user may be unable to read or write the states.
+    has_acls: bool,
+    memory_bytes: usize,
     mode: Mode,
     redelivery: Redelivery<'a>,
 }
@@ -83,7 +91,8 @@ impl<'a> Resolver<'a> {
             Err(LetterError::Forbidden(_)) => resolver.mode = Mode::Unrecorded,
             fencing => {
                 resolver.mode = Mode::Recording(Box::new((fencing?, client.producer(ProducerConfig::default()))));
-                resolver.clean_up(memory_bytes).await?;
+                resolver.has_acls = access::has_acls(client, topic).await?;
+                resolver.clean_up().await?;
             }
         }
         Ok(resolver)
@@ -92,12 +101,22 @@ impl<'a> Resolver<'a> {
     /// A resolver that writes nothing.
     pub fn dry_run(client: &'a Client, topic: &'a str, memory_bytes: usize) -> Self {
         let redelivery = Redelivery::new(client, memory_bytes);
-        Self { client, topic, entries: HashMap::new(), mode: Mode::DryRun, redelivery }
+        Self {
+            client,
+            topic,
+            entries: HashMap::new(),
+            copies: HashMap::new(),
+            forced: None,
+            has_acls: true,
+            memory_bytes,
+            mode: Mode::DryRun,
+            redelivery,
+        }
     }
 
     /// A warning for a user whose replays are not recorded.
     pub fn warning(&self) -> Option<String> {
-        let warning = "a replayed letter stays open, and a second replay would publish it again, because";
+        let warning = "a replayed letter stays open, because";
         matches!(self.mode, Mode::Unrecorded).then(|| format!("{warning} {}", LetterError::denied(self.topic)))
     }
 
@@ -105,7 +124,9 @@ impl<'a> Resolver<'a> {
     ///
     /// # Errors
     /// If the states cannot be read.
-    pub async fn load(&mut self, ids: HashSet<LetterId>) -> Result<(), LetterError> {
+    pub async fn load(&mut self, records: &[&ConsumedRecord]) -> Result<(), LetterError> {
+        self.copies = copies::find(self.client, self.topic, self.memory_bytes, records).await?;
+        let ids: HashSet<LetterId> = records.iter().flat_map(|record| self.with_copies(Letter(record).id())).collect();
         let entries = &mut self.entries;
         entries.clear();
         let set = |id, entry| match entry {
@@ -120,7 +141,9 @@ impl<'a> Resolver<'a> {
 
     /// Lets the next replay of a letter proceed, whatever earlier ones did.
     pub fn ignore_replays(&mut self, record: &ConsumedRecord) {
-        self.entries.remove(&Letter(record).id());
+        let id = Letter(record).id();
+        self.entries.remove(&id);
+        self.forced = Some(id);
     }
 
     /// A letter's current state.
@@ -128,12 +151,13 @@ impl<'a> Resolver<'a> {
         self.entries.get(&Letter(record).id()).map_or(LetterState::Open, |entry| entry.state)
     }
 
-    /// Dismisses those of the letters that are open.
+    /// Dismisses those of the letters and their copies that are open.
     ///
     /// # Errors
     /// If the states cannot be written.
     pub async fn dismiss(&mut self, ids: &[LetterId]) -> Result<(), LetterError> {
         self.check_recording()?;
+        let ids = Vec::from_iter(ids.iter().flat_map(|id| self.with_copies(*id)));
         for ids in ids.chunks(TRANSACTION_STATES_MAX) {
             let dismissal = |id: &LetterId| {
                 let attempt = match self.entries.get(id) {
@@ -157,8 +181,14 @@ impl<'a> Resolver<'a> {
             return Ok(Outcome::AlreadyReplayed);
         }
         self.check_recording()?;
+        let id = Letter(record).id();
+        let is_replayed = |id| self.entries.get(&id).is_some_and(|entry| entry.state == LetterState::Replayed);
+        let entries = self.with_copies(id).map(|id| (id, Some(Entry::new(LetterState::Replayed, None)))).collect();
+        if self.forced != Some(id) && self.with_copies(id).any(is_replayed) {
+            return self.commit(entries, None).await.map(|()| Outcome::AlreadyReplayed);
+        }
         let copy = self.redelivery.record(Letter(record), fix).await?;
-        self.commit(vec![(Letter(record).id(), Some(Entry::new(LetterState::Replayed, None)))], Some(copy)).await?;
+        self.commit(entries, Some(copy)).await?;
         Ok(if let Mode::DryRun = self.mode { Outcome::WouldWrite } else { Outcome::Wrote })
     }
 
@@ -188,11 +218,22 @@ impl<'a> Resolver<'a> {
                 return self.mark_replayed(id).await.map(|()| Outcome::AlreadyReplayed);
             }
         }
+        let (receipt, is_forced) = (format!("pillion replayed dead letter {id}"), self.forced == Some(id));
+        if !is_forced && writer.has_receipt(&receipt).await? {
+            return self.mark_replayed(id).await.map(|()| Outcome::AlreadyReplayed);
+        }
         let (is_replaced, attempt) = writer.write().await?;
+        if self.has_acls && !writer.add_receipt(&receipt).await? && !is_forced {
+            return self.mark_replayed(id).await.map(|()| Outcome::AlreadyReplayed);
+        }
         self.commit(vec![(id, Some(Entry::new(state, Some(attempt))))], None).await?;
         writer.commit().await?;
         self.mark_replayed(id).await?;
         Ok(if is_replaced { Outcome::Replaced } else { Outcome::Wrote })
+    }
+
+    fn with_copies(&self, id: LetterId) -> impl Iterator<Item = LetterId> {
+        self.copies.get(&id).into_iter().flatten().copied().chain([id])
     }
 
     fn check_recording(&self) -> Result<(), LetterError> {
@@ -200,7 +241,7 @@ impl<'a> Resolver<'a> {
     }
 
     /// Removes the states of letters that are no longer in their topic. It checks the oldest states, a batch at a time.
-    async fn clean_up(&mut self, memory_bytes: usize) -> Result<(), LetterError> {
+    async fn clean_up(&mut self) -> Result<(), LetterError> {
         let mut expired = HashSet::new();
         let note = |id, entry: Option<Entry>| match entry {
             Some(_) if expired.len() < States::BATCH => drop(expired.insert(id)),
@@ -211,7 +252,7 @@ impl<'a> Resolver<'a> {
         if expired.len() < CLEANUP_STATES_MIN {
             return Ok(());
         }
-        scan(self.client, self.topic, memory_bytes, |record| {
+        scan(self.client, self.topic, self.memory_bytes, |record| {
             expired.remove(&Letter(record).id());
             Ok(())
         })

@@ -1,4 +1,5 @@
-//! Finds the rows that this connector has moved past, but that another reader or an open dead letter still needs.
+//! Finds the rows that this connector has moved past, but that may be unpublished, or that another reader or an open dead
+//! letter still needs.
 
 use std::time::Duration;
 
@@ -7,25 +8,46 @@ use pillion_trace_context::causes;
 use thiserror::Error;
 
 use super::id_set::IdSet;
-use super::{PruneError, PruneOptions, Rule, in_transaction};
+use super::{PruneError, PruneOptions, ROW, Rule, in_transaction};
 use crate::admin::coverage::{Coverage, precedes};
-use crate::admin::dead_letter::DeadLetter;
-use crate::admin::letters::{LetterError, access, each_open};
+use crate::admin::dead_letter::{DeadLetter, letters_source};
+use crate::admin::letters::{LetterError, access, count_sent, each_open};
 use crate::admin::row_time;
 use crate::catalog::{Catalog, OutboxTable};
 use crate::config::ConnectorConfig;
 use crate::postgres::quoting::{array, identifier, literal};
 use crate::postgres::{Control, ControlError};
 use crate::progress::SourceName;
+use crate::progress::mark::Mark;
 use crate::publish::KafkaCluster;
 use crate::source::polling::identity;
 use crate::source::polling::window::Origin;
+use crate::status::State;
 
 /// The other logical slots of the database, without the copies for backups. A slot's `catalog_xmin` is a transaction
 /// before which it has confirmed everything. An invalidated slot has none.
 const OTHER_SLOTS: &str = "select slot_name::text, catalog_xmin::text::int8, active from pg_replication_slots
     where database = current_database() and plugin = 'pgoutput' and slot_name <> $1 and catalog_xmin is not null
       and wal_status is distinct from 'lost' and slot_name !~ '_backup_[0-9a-f]{8}_[0-9]+$' order by 1";
+
+/// The last transaction that changed a publication's options or schemas. `pg_publication_namespace` needs PostgreSQL 15.
+const PUBLICATION_CHANGE: &str = "select change::text::int8 from pg_publication p, lateral (select p.xmin as change
+        union all select d.xmin from pg_depend d where refclassid = 'pg_publication'::regclass and refobjid = p.oid
+            and classid = to_regclass('pg_catalog.pg_publication_namespace')) changes
+    where pubname = $1 and age(change) >= 0 order by age(change) limit 1";
+
+/// The transactions that may have rewritten these tables. A rewrite creates a new TOAST table; without one, any change
+/// to a column counts.
+const REWRITES: &str = "select distinct changed.xmin::text::oid from pg_class c
+    join pg_attribute created on created.attrelid = c.oid and created.attnum = -1
+    join pg_attribute changed on changed.attrelid = coalesce(nullif(c.reltoastrelid, 0), c.oid)
+    where c.oid = any($1::oid[]) and not changed.xmin = created.xmin";
+
+/// A dead letter holds a row of this size completely, even if the names of its columns take the most room.
+const LETTER_ROW_BYTES: usize = 200 << 10;
+
+const RELEASE: &str =
+    "Find the unpublished ones with `pillion outbox audit --since all`, then run `pillion outbox prune` once";
 
 #[derive(Debug, Error)]
 pub(super) enum HoldError {
@@ -74,22 +96,85 @@ impl<'a> Holds<'a> {
         Ok(())
     }
 
-    /// Keeps the rows that were written before their table joined the publication, which the stream never had.
-    pub(super) async fn add_earlier_rows(&mut self) -> Result<(), PruneError> {
+    /// Keeps the rows that the running connector's mark does not cover. Call it after [`Self::add_letters`], so that a
+    /// letter which that has missed is missed here too.
+    pub(super) async fn add_unproven_rows(&mut self, client: &Client) -> Result<(), HoldError> {
+        let Some(mark) = self.checked_mark(client).await? else {
+            self.require("false");
+            return Ok(());
+        };
+        let next = self.control.next_transaction().await?;
+        let changed = self.control.client().query_opt(PUBLICATION_CHANGE, &[&self.config.publication]).await;
+        let changed = changed.and_then(|row| row.map(|row| row.try_get(0)).transpose()).map_err(PruneError::from)?;
         let hold = |table: &OutboxTable| {
-            let is_earlier = precedes(table.root().published.as_ref()?.added_by?);
+            let changes = [table.root().published.as_ref()?.added_by, changed].into_iter().flatten();
+            let joined = changes.map(|change| next - (next - change).rem_euclid(1 << 32)).max()?;
             let leaves = literal(&array(table.leaves().map(|leaf| leaf.oid)));
-            let reason = format!(
-                "they were written before {} joined the publication. Find the unpublished ones with `pillion outbox audit \
-                 --since all`, then run `pillion outbox prune` once",
-                table.name()
-            );
-            Some((format!("not (tableoid = any({leaves}::oid[]) and {is_earlier})"), reason))
+            let may_go = format!("not (tableoid = any({leaves}::oid[]) and {})", precedes(joined));
+            let name = table.name();
+            let reason =
+                format!("they were written before {name} joined the publication, or before that changed. {RELEASE}");
+            (joined >= mark.since).then_some((may_go, reason))
         };
         for (may_go, reason) in Vec::from_iter(self.catalog.tables.iter().filter_map(hold)) {
             self.add(&may_go, reason).await?;
         }
+        // Beyond that distance, new rows would seem to precede it.
+        if !mark.has_snapshot && next - mark.since < 1 << 31 {
+            let reason = format!(
+                "nothing shows that they were published: they precede the connector's start, a gap in its progress, a \
+                 run with on.error=skip, or the loss of a dead letter. {RELEASE}"
+            );
+            self.add(&format!("not {}", precedes(mark.since)), reason).await?;
+        }
+        // A poller stops at a rewrite.
+        if !self.rule.is_polled {
+            self.add_rewritten_rows(|id| next - (next - id).rem_euclid(1 << 32) >= mark.since).await?;
+        }
         Ok(())
+    }
+
+    /// Keeps the rows that have the transaction id of a rewrite, which hides whether they precede the mark.
+    async fn add_rewritten_rows(&mut self, is_after_mark: impl Fn(i64) -> bool) -> Result<(), PruneError> {
+        let leaves = array(self.catalog.tables.iter().flat_map(OutboxTable::leaves).map(|leaf| leaf.oid));
+        let rows = self.control.client().query(REWRITES, &[&leaves]).await?;
+        let mut rewrites = rows.iter().map(|row| row.try_get(0)).collect::<Result<Vec<u32>, _>>()?;
+        rewrites.retain(|id| is_after_mark(i64::from(*id)));
+        if rewrites.is_empty() {
+            return Ok(());
+        }
+        let may_go = format!("xmin::text::int8 <> all({}::int8[])", literal(&array(rewrites)));
+        let reason = format!("their table was rewritten, which hides whether they were published. {RELEASE}");
+        self.add(&may_go, reason).await
+    }
+
+    /// The mark, which restarts if dead letters are gone. `None` if nothing can be said at this moment.
+    async fn checked_mark(&self, client: &Client) -> Result<Option<Mark>, HoldError> {
+        let status = &self.config.status;
+        // Otherwise a new slot, or a standby with other settings, may have passed the rows.
+        let Some(mark) = status.mark().get().filter(|_| status.attempt_state() == State::Streaming) else {
+            return Ok(None);
+        };
+        let Some(sent) = mark.letters.filter(|sent| sent.count > 0) else { return Ok(Some(mark)) };
+        let is_committed = sent.last.0 < status.snapshot().confirmed_lsn.as_u64();
+        let source = letters_source(self.config).await?;
+        match sent.count.saturating_sub(count_sent(client, self.config, &source, sent.first..=sent.last).await?) {
+            0 => Ok(Some(mark)),
+            _ if !is_committed => Ok(None),
+            lost => {
+                status.mark().restart(self.control.next_transaction().await?, lost);
+                Ok(status.mark().get())
+            }
+        }
+    }
+
+    /// Keeps the rows that a dead letter would hold only in part. Any other row is complete in its letter.
+    pub(super) async fn add_large_rows(&mut self, config: &ConnectorConfig, reason: &str) -> Result<(), PruneError> {
+        // `max.row.bytes` also counts the protocol's overhead, and a character may take three times as much in UTF-8.
+        let bytes = LETTER_ROW_BYTES.min(config.row_bytes_max / 2);
+        let limit = format!("{bytes} / case current_setting('server_encoding') when 'UTF8' then 1 else 3 end");
+        let may_go = format!("octet_length(to_json(row({ROW}.*)::text)::text) <= {limit}");
+        self.add(&may_go, format!("they may be too large for a dead letter, and {reason}")).await
     }
 
     /// Keeps the rows that another slot has not confirmed. PostgreSQL does not record which tables a slot is for.
@@ -161,16 +246,21 @@ impl<'a> Holds<'a> {
 
     /// Keeps the rows of a connector's open letters. Call it last, so that every row that may go has its letter by now.
     pub(super) async fn add_letters(&mut self, client: &Client, config: &ConnectorConfig) -> Result<(), HoldError> {
-        let (column, mut ids) = (&config.router.event_id, IdSet::default());
+        let (column, mut ids, mut lacks_id) = (&config.router.event_id, IdSet::default(), false);
         let denial = each_open(client, config, |letter| {
+            let value = letter.0.value.as_ref().and_then(|value| DeadLetter::read(value).ok());
+            let (row, truncated) = value.map(|value| (value.row, value.truncated)).unwrap_or_default();
             // The header may have the id in another form than PostgreSQL's text.
-            let row = letter.0.value.as_ref().and_then(|value| DeadLetter::read(value).ok()?.row);
             let id = row.as_ref().and_then(|row| row.get(column)?.as_str()).or(letter.event_id());
-            if let Some(id) = id {
-                ids.insert(id);
+            match id.filter(|_| !truncated.contains(column)) {
+                Some(id) => ids.insert(id),
+                None => lacks_id |= row.is_some() && !truncated.is_empty(),
             }
         })
         .await?;
+        if lacks_id {
+            self.add_large_rows(config, "an open one lacks its row's id. Replay or dismiss it").await?;
+        }
         let Some(may_go) = ids.excludes(&format!("{}::text", identifier(column))) else { return Ok(()) };
         match denial {
             Some(reason) => self.add(&may_go, reason).await?,
@@ -188,7 +278,7 @@ impl<'a> Holds<'a> {
         for table in &self.catalog.tables {
             let time = row_time::of_table(client, table.name(), &self.config.router).await??.expression;
             let query = format!(
-                "select exists (select from {} where {time} < {cutoff}::timestamptz and {} and not ({may_go}))",
+                "select exists (select from {} {ROW} where {time} < {cutoff}::timestamptz and {} and not ({may_go}))",
                 table.name().quoted(),
                 self.rule.coverage.condition()
             );

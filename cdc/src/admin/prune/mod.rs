@@ -29,6 +29,9 @@ use crate::setup::partitions;
 /// Begins each of prune's transactions. The settings are local, so none stays behind in a pooler's connection.
 const BEGIN: &str = "begin; set local timezone = 'UTC'; set local datestyle = 'ISO'; set local lock_timeout = '2s'";
 
+/// The alias of the table in every query that has a [`Rule`]'s conditions.
+const ROW: &str = "pillion_row";
+
 /// What is removed, and how.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PruneOptions {

@@ -1,7 +1,7 @@
 //! `outbox.retention.ms` and `pillion outbox prune`: they also keep the rows that other readers and open letters need.
 //!
-//! Invariant: retention, which nobody supervises, deletes a row only if a failure to publish it would still show. So it
-//! excludes `on.error=skip`, and deletes nothing while dead letters can expire or cannot be read.
+//! Invariant: retention, which nobody supervises, deletes a row only if the connector's [mark](crate::progress::mark)
+//! covers it and it has no open letter. It deletes nothing while dead letters can expire or cannot be read.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,8 @@ use super::{PruneOptions, Pruned, prepare, prune_tables};
 use crate::admin::coverage::Coverage;
 use crate::admin::letters::{self, LetterError, access};
 use crate::admin::outbox_only::shared_outboxes;
-use crate::config::{ConnectorConfig, OnError, SnapshotMode, SourceMode};
+use crate::config::{ConnectorConfig, Delivery, OnError, SourceMode};
+use crate::progress::system_id_of;
 
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -52,9 +53,6 @@ pub async fn prune_expired(
         let reason = "there is no backup yet. Run `pillion backup now`, which reports any error";
         holds.add("false", reason.to_owned()).await.map_err(text)?;
     }
-    if (config.source_options.mode, config.source_options.snapshot) == (SourceMode::Replication, SnapshotMode::Never) {
-        holds.add_earlier_rows().await.map_err(text)?;
-    }
     holds.add_slots(&options).await.map_err(text)?;
     // The process's own pollers may publish to another cluster.
     for poller in readers[1..].iter().filter(|it| it.source_options.mode == SourceMode::Polling) {
@@ -64,19 +62,21 @@ pub async fn prune_expired(
     let (client, slots) =
         (letters::connect(config).await.map_err(text)?, Vec::from_iter(readers.iter().map(|it| &*it.slot)));
     holds.add_pollers(&client, &slots).await.map_err(text)?;
-    client.shutdown().await;
     for reader in readers {
         let client = letters::connect(reader).await.map_err(text)?;
         check_letters_last(&client, reader).await.map_err(text)?;
         holds.add_letters(&client, reader).await.map_err(text)?;
         client.shutdown().await;
     }
+    holds.add_unproven_rows(&client).await.map_err(text)?;
+    client.shutdown().await;
     let notes = holds.into_notes();
     Ok(PruneReport { tables: prune_tables(&control, config, &rule, &options).await.map_err(text)?, notes })
 }
 
-/// Prunes at an operator's request. Unlike retention, it continues with a note if a cluster cannot be read, because
-/// the command needs only the database. `others` are the configuration's other connectors of this database.
+/// Prunes at an operator's request. The command needs only the database, so if a cluster cannot be read, it continues
+/// with a note, and keeps the rows that a letter could not replace. `others` are the configuration's other connectors of
+/// this database.
 ///
 /// # Errors
 /// The cause and its fix.
@@ -89,30 +89,55 @@ pub async fn prune_on_request(
     let mut holds = Holds::new(&control, config, &mut rule).await.map_err(text)?;
     holds.add_slots(options).await.map_err(text)?;
     let mut notes = Vec::new();
-    let mut tolerate = |unchecked: &str, outcome| match outcome {
-        Err(HoldError::Cluster(error)) => {
-            notes.push(format!("rows are deleted without a check for {unchecked}: {}", text(error)));
-            Ok(())
-        }
-        outcome => outcome.map_err(text),
-    };
-    match letters::connect(config).await {
-        Err(error) => tolerate("open dead letters and polling connectors", Err(error.into()))?,
-        Ok(client) => {
-            tolerate("polling connectors", holds.add_pollers(&client, &[&config.slot]).await)?;
-            tolerate("open dead letters", holds.add_letters(&client, config).await)?;
-            client.shutdown().await;
-        }
-    }
-    let has_own_letters = |it: &&&ConnectorConfig| {
+    let has_own_letters = |it: &&ConnectorConfig| {
         (&it.bootstrap_servers, &it.dead_letter_topic) != (&config.bootstrap_servers, &config.dead_letter_topic)
     };
-    for other in others.iter().filter(has_own_letters) {
-        let added = async { holds.add_letters(&letters::connect(other).await?, other).await };
-        tolerate(&format!("open letters in {}", other.dead_letter_topic), added.await)?;
+    for reader in [config].into_iter().chain(others.iter().copied().filter(has_own_letters)) {
+        let is_own = std::ptr::eq(reader, config);
+        let unchecked = match letters::connect(reader).await {
+            Ok(client) => {
+                if is_own && let Some(cause) = cluster_error(holds.add_pollers(&client, &[&config.slot]).await)? {
+                    notes.push(format!("rows are deleted without a check for polling connectors: {cause}"));
+                }
+                let added = add_visible_letters(&mut holds, &client, reader).await;
+                client.shutdown().await;
+                cluster_error(added)?.map(|cause| ("", cause))
+            }
+            Err(error) => Some((if is_own { " and polling connectors" } else { "" }, text(error))),
+        };
+        if let Some((pollers, cause)) = unchecked {
+            let topic = &reader.dead_letter_topic;
+            notes.push(format!(
+                "rows that fit in a letter are deleted without a check for open dead letters{pollers}: {cause}"
+            ));
+            holds.add_large_rows(reader, &format!("{topic} cannot be read")).await.map_err(text)?;
+        }
     }
     notes.extend(holds.into_notes());
     Ok(PruneReport { tables: prune_tables(&control, config, &rule, options).await.map_err(text)?, notes })
+}
+
+/// Keeps the rows of open letters. A cluster that shows no trace of the connector may be the wrong one.
+async fn add_visible_letters(
+    holds: &mut Holds<'_>,
+    client: &Client,
+    config: &ConnectorConfig,
+) -> Result<(), HoldError> {
+    holds.add_letters(client, config).await?;
+    let topics = client.admin().list_topics().await.map_err(LetterError::from)?;
+    let is_own = |topic: &str| topic == config.dead_letter_topic || system_id_of(topic, &config.slot).is_some();
+    if config.delivery == Delivery::ExactlyOnce && !topics.iter().any(|topic| is_own(&topic.name)) {
+        holds.add_large_rows(config, "the cluster shows no topic of this connector. Check bootstrap.servers").await?;
+    }
+    Ok(())
+}
+
+/// Returns an error of the cluster as text, and fails at any other.
+fn cluster_error(outcome: Result<(), HoldError>) -> Result<Option<String>, String> {
+    match outcome {
+        Err(HoldError::Cluster(error)) => Ok(Some(text(error))),
+        outcome => outcome.map(|()| None).map_err(text),
+    }
 }
 
 /// This connector, and then those of the `others` that read one of its tables.

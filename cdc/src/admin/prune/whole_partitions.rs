@@ -2,7 +2,7 @@
 
 use tokio_postgres::error::SqlState;
 
-use super::{PruneError, PruneOptions, Pruned, Rule};
+use super::{PruneError, PruneOptions, Pruned, ROW, Rule};
 use crate::admin::row_time::RowTime;
 use crate::catalog::OutboxTable;
 use crate::postgres::quoting::array;
@@ -73,8 +73,8 @@ pub(super) async fn leaves(
             is_published: rule.is_published(table, member),
             is_filtered: member.row_filter() != "true",
             rows: match member.is_readable {
-                true => format!("only {} where true", member.name.quoted()),
-                false => format!("{} where tableoid = {oid}", table.name().quoted()),
+                true => format!("only {} {ROW} where true", member.name.quoted()),
+                false => format!("{} {ROW} where tableoid = {oid}", table.name().quoted()),
             },
             oid,
         });
@@ -107,7 +107,7 @@ pub(super) async fn drop_one(
     pruned: &mut Pruned,
 ) -> Result<Outcome, PruneError> {
     let name = leaf.table.quoted();
-    let unpublished = format!("select exists (select from {name} where not {})", leaf.is_published);
+    let unpublished = format!("select exists (select from {name} {ROW} where not {})", leaf.is_published);
     if options.dry_run {
         if leaf.is_filtered && client.query_one(&unpublished, &[]).await?.try_get(0)? {
             return Ok(Outcome::HasUnpublished);

@@ -144,6 +144,12 @@ impl Control {
         text.parse().map_err(|_| ControlError::Answer(text))
     }
 
+    /// A transaction id, with its epoch, such that neither it nor a later one has finished.
+    pub(crate) async fn next_transaction(&self) -> Result<i64, ControlError> {
+        let query = "select pg_snapshot_xmax(pg_current_snapshot())::text::int8";
+        Ok(self.client().query_one(query, &[]).await?.try_get(0)?)
+    }
+
     async fn text(&self, query: &str) -> Result<String, ControlError> {
         Ok(self.client.query_one(query, &[]).await?.try_get(0)?)
     }

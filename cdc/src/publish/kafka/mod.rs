@@ -27,6 +27,7 @@ use pillion_client::{
 
 use super::{Asked, Cluster, Delivered, PublishError, Publisher};
 use crate::config::{ConnectorConfig, Delivery, OnPartitionsChanged};
+use crate::progress::mark::{SharedMark, letter_position};
 use crate::progress::{Progress, SourceName};
 use crate::router::OutboxEvent;
 use commit_limit::CommitLimit;
@@ -55,6 +56,8 @@ pub(crate) struct KafkaPublisher {
     client: Client,
     topics: Topics,
     producer: KafkaProducer,
+    mark: SharedMark,
+    dead_letter_topic: String,
 }
 
 enum KafkaProducer {
@@ -165,7 +168,8 @@ impl Cluster for KafkaCluster {
                 }
             }
         };
-        Ok(KafkaPublisher { client, topics, producer })
+        let (mark, dead_letter_topic) = (self.config.status.mark().clone(), self.config.dead_letter_topic.clone());
+        Ok(KafkaPublisher { client, topics, producer, mark, dead_letter_topic })
     }
 
     fn note_failure(&self, error: &PublishError) {
@@ -246,6 +250,12 @@ impl Publisher for KafkaPublisher {
         if event.key.is_some() && event.partition.is_none() && !self.topics.is_counted(&event.topic) {
             Box::pin(self.topics.count_partitions(&event.topic)).await?;
         }
+        if *event.topic == *self.dead_letter_topic
+            && let Some(position) =
+                letter_position(|name| event.headers.iter().find(|header| &*header.key == name)?.value.as_deref())
+        {
+            self.mark.add_letter(position);
+        }
         let (bytes, record) = (event.size(), record(event));
         let handle = match &mut self.producer {
             KafkaProducer::Idempotent(producer) => Some(producer.send(record).await.map_err(of_produce)?),
@@ -265,7 +275,9 @@ impl Publisher for KafkaPublisher {
         match &mut self.producer {
             KafkaProducer::Idempotent(_) => Ok(KafkaOutcome::Acknowledged),
             KafkaProducer::Transactional(transactions) => {
-                let (outcome, pending) = transactions.commit(progress, self.topics.progress_headers()).await?;
+                let mut headers = self.topics.progress_headers();
+                headers.extend(self.mark.header());
+                let (outcome, pending) = transactions.commit(progress, headers).await?;
                 Ok(KafkaOutcome::Transaction(outcome, pending))
             }
         }
@@ -278,7 +290,7 @@ impl Publisher for KafkaPublisher {
     }
 
     async fn close(self) {
-        let KafkaPublisher { client, topics, producer } = self;
+        let KafkaPublisher { client, topics, producer, .. } = self;
         drop((producer, topics));
         client.shutdown().await;
     }

@@ -88,7 +88,9 @@ impl Transactions {
         let (progress, headers) = stored.map(|stored| (stored.progress, stored.headers)).unzip();
         let commit_time = headers.as_deref().and_then(commit_time_of);
         cluster.last_commit.reset(&topic, progress.as_ref().map(|progress| (progress::encode(progress), commit_time)));
-        topics.resume(&headers.unwrap_or_default());
+        let headers = headers.unwrap_or_default();
+        topics.resume(&headers);
+        cluster.config.status.mark().resume(&headers);
         let other_system = if progress.is_none() { topics.other_system(source).await? } else { None };
         Ok(Transactions {
             client: client.clone(),

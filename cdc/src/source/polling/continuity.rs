@@ -40,7 +40,12 @@ impl Poller {
                 (self.reconcile(window, resumed.clone(), &look).await?, end)
             }
             None if resumed.end > Lsn::ZERO => return Err(refused(WindowError.to_string())),
-            None => (self.begin(&look).await?, look.next),
+            None => {
+                if !self.options.publish_existing {
+                    self.options.mark.restart(look.next.cast_signed(), 0);
+                }
+                (self.begin(&look).await?, look.next)
+            }
         };
         // Stored at once, so that whatever is committed from here on is published, whatever happens to this process.
         let (text, mut end) = (Some(window.to_text()), end.max(window.end().as_u64()));
@@ -102,6 +107,7 @@ impl Poller {
         let rest = if seen.is_nothing() {
             "every row in the table will be published"
         } else {
+            self.options.mark.restart(look.next.cast_signed(), 0);
             "uncertain rows count as published"
         };
         tracing::warn!(target: LOG_TARGET, "{doubt}: {rest}");

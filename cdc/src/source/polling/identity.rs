@@ -157,7 +157,7 @@ pub(crate) async fn identify(control: &Control) -> Result<ServerIdentity, Contro
     // Whether the server fell behind what was published is told by its transaction ids instead.
     let flush_lsn = Lsn::new(u64::MAX);
     // And whether anything was published before, only the progress record says.
-    let slot = SlotPosition { confirmed: Lsn::ZERO, is_new: true, is_pending: false };
+    let slot = SlotPosition { confirmed: Lsn::ZERO, is_new: true, ..SlotPosition::default() };
     Ok(ServerIdentity { system_id, timeline: timeline.unwrap_or(0), ancestors: None, flush_lsn, slot })
 }
 

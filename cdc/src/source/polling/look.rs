@@ -34,7 +34,7 @@ pub(crate) struct Look {
     /// The oldest transaction that is still open, or the next one.
     pub(super) horizon: u64,
     /// The next transaction.
-    pub(super) next: u64,
+    pub(crate) next: u64,
     pub(super) is_standby: bool,
     /// The OID of the database.
     pub(super) database: u32,

@@ -39,6 +39,7 @@ use crate::catalog::{Candidate, Membership, OutboxTable, Source};
 use crate::config::{ConnectorConfig, SnapshotMode};
 use crate::postgres::{Control, Leadership, Lsn, PostgresUrl, ServerIdentity, TableName};
 use crate::preflight::CheckFailure;
+use crate::progress::mark::SharedMark;
 use crate::progress::{Choices, Progress};
 use crate::setup;
 use identity::NameLock;
@@ -84,6 +85,8 @@ pub(crate) struct Options {
     pub(crate) choices: Choices,
     /// Whether another database has published under this connector's name.
     pub(crate) has_predecessor: bool,
+    /// It restarts when rows count as published without having been.
+    pub(crate) mark: SharedMark,
 }
 
 /// One database, polled.
@@ -119,6 +122,7 @@ impl Options {
             publish_existing: chosen.snapshot == SnapshotMode::Initial,
             choices: Choices::default(),
             has_predecessor: false,
+            mark: config.status.mark().clone(),
         }
     }
 }
@@ -236,7 +240,8 @@ impl ReplicationSource for PollingSource {
         self.auto_init = false;
         // Read first: the server that is identified next is then this one, or the first poll notices.
         let instance = look::instance(&control).await.map_err(of_control)?;
-        let server = identity::identify(&control).await.map_err(of_control)?;
+        let mut server = identity::identify(&control).await.map_err(of_control)?;
+        server.slot.first_transaction = control.next_transaction().await.map_err(of_control)?;
         let database = identity::database(&control).await.map_err(of_control)?;
         let knows_flush = identity::knows_flush(&control).await.map_err(of_control)?;
         let (sender, events) = mpsc::channel(EVENTS_MAX);

@@ -190,7 +190,16 @@ pub(crate) async fn slot_position(control: &Control, config: &ConnectorConfig) -
     let state = preflight::slot_state(control, &config.slot).await?;
     let confirmed = state.map_or(Lsn::ZERO, |state| state.confirmed_flush);
     let is_new = preflight::slot_made_at(control, &config.source()).await? == Some(confirmed);
-    Ok(SlotPosition { confirmed, is_new, is_pending: false })
+    let mut first_transaction = control.next_transaction().await?;
+    if is_new {
+        // The transaction that recorded the slot's position began after the slot was created.
+        let query = "select d.xmin::text::int8 from pg_description d join pg_publication p on p.oid = d.objoid
+            where d.classoid = 'pg_publication'::regclass and p.pubname = $1";
+        if let Some(row) = control.client().query_opt(query, &[&config.publication]).await? {
+            first_transaction -= (first_transaction - row.try_get::<_, i64>(0)?).rem_euclid(1 << 32);
+        }
+    }
+    Ok(SlotPosition { confirmed, is_new, is_pending: false, first_transaction })
 }
 
 async fn keep_evicting(control: &Control, leadership: Option<&Leadership>) -> Infallible {

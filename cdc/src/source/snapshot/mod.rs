@@ -150,7 +150,8 @@ impl SnapshotSource {
         let number = position.as_u64().saturating_sub(1);
         let window = Window { number, before: Seen::default(), after: seen, origin: Some(poller.origin(&look)) };
         let confirmed = Lsn::new(window.number.saturating_sub(1));
-        server.slot = SlotPosition { confirmed, is_new: true, is_pending: true };
+        server.slot =
+            SlotPosition { confirmed, is_new: true, is_pending: true, first_transaction: look.next.cast_signed() };
         let pending = Pending { temporary, temporary_name, poller, look, window, events };
         Ok((server, self.session(Some(pending), None, position)))
     }

@@ -36,7 +36,7 @@ impl Dismiss {
             let mut report = Report::new(self.json);
             for group in &selection.groups {
                 let mut found = read(client, topic, group).await?;
-                resolver.load(found.iter().map(Found::letter_id).collect()).await?;
+                resolver.load(&Vec::from_iter(found.iter().map(|one| &one.record))).await?;
                 if self.letters.all {
                     found.retain(|one| resolver.state(&one.record) == LetterState::Open && !selection.is_foreign(one));
                 }

@@ -84,7 +84,7 @@ impl Replay {
         let mut report = Report::new(self.json);
         for group in &selection.groups {
             let found = read(client, topic, group).await?;
-            resolver.load(found.iter().map(Found::letter_id).collect()).await?;
+            resolver.load(&Vec::from_iter(found.iter().map(|one| &one.record))).await?;
             for one in found {
                 if self.letters.all && (resolver.state(&one.record) != LetterState::Open || selection.is_foreign(&one))
                 {

@@ -25,7 +25,9 @@ Examples:
 
 A row is deleted only if its transaction committed before the slot's confirmed position. Nothing
 is deleted while the connector lags. The rows of open dead letters are kept, and so are those that
-another slot or polling connector has not reached. A row's age comes from
+another slot or polling connector has not reached. If the letters cannot be read, rows that may be
+too large for a letter are kept. Unlike outbox.retention.ms, this also deletes rows that the
+connector skipped or never received, so run `pillion outbox audit` first. A row's age comes from
 table.field.event.timestamp, the column created_at, or its commit time (track_commit_timestamp).
 
 If a table is partitioned by that column, old partitions are dropped and upcoming ones are
