@@ -164,13 +164,15 @@ outbox-examples: ## Run every example of docs/outbox.md, including those that fe
 	$(CARGO) test --package pillion-tests --test end_to_end -- --include-ignored \
 		outbox_examples::$(if $(ONLY),an_outbox_in_$(ONLY))
 
-test-upgrade: ## Start this build on the data directories and replica sets of earlier releases; needs pg_resetwal
+test-upgrade: ## Start this build on the data directories, databases and replica sets of earlier releases; needs pg_resetwal
 	$(CARGO) build --package pillion
 	$(CARGO) test --package pillion-tests --test recovery -- releases
 
-release-data: ## Write this release's data directory and replica set for upgrade tests; run it once, before tagging
+release-data: ## Write this release's data directory, node and replica set for upgrade tests; run it once, before tagging
 	$(CARGO) build --package pillion
 	$(CARGO) test --package pillion-tests --test recovery -- --ignored --nocapture writes_the_directory
+	python3 tests/tests/recovery/write_node.py $(BUILD)/debug/pillion \
+		tests/tests/recovery/nodes/$$($(CARGO) pkgid --package pillion | sed 's/.*[#@]//').tar.gz
 	python3 tests/tests/recovery/write_replica_set.py $(BUILD)/debug/pillion \
 		tests/tests/recovery/replica_sets/$$($(CARGO) pkgid --package pillion | sed 's/.*[#@]//').tar.gz
 

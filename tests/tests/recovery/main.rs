@@ -6,6 +6,8 @@
 mod backups;
 mod behind_the_slot;
 mod connectors;
+mod database;
+mod nodes;
 mod releases;
 mod replica_sets;
 mod scene;

@@ -5,8 +5,6 @@
 //! states. `write_replica_set.py` writes it.
 
 use std::fs;
-use std::os::unix::fs::{FileExt, MetadataExt};
-
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
@@ -15,6 +13,7 @@ use pillion_test_postgres::{HeldPort, Server};
 use serde_json::Value;
 use tempfile::TempDir;
 
+use super::database::{advance_slot, impersonate, read_json, shop_url};
 use super::releases::includes;
 use super::scene::verify;
 
@@ -133,19 +132,10 @@ impl Set {
     }
 }
 
-/// Starts a server that the members and their connector cannot tell from their own, which is too large to keep. It has the
-/// same system identifier, OIDs, publication, slot position and membership record.
+/// Starts a server with the members' system identifier, OIDs, publication, slot position and membership record.
 async fn recreate_database(files: &Path) -> Result<Server> {
-    let (kept, mut postgres) = (read_json(files, "database.json")?, Server::start().await?);
-    postgres.stop().await?;
-    // The identifier is the control file's first field. `pg_resetwal --force` corrects the checksum.
-    let control = fs::OpenOptions::new().write(true).open(postgres.data().join("global/pg_control"))?;
-    control.write_all_at(&kept["system"].as_u64().context("no system identifier")?.to_ne_bytes(), 0)?;
-    let mut reset = tool(postgres.binaries().join("pg_resetwal"));
-    reset.uid(control.metadata()?.uid()).current_dir(postgres.data());
-    succeed(reset.args(["--force", &format!("--next-oid={}", kept["databaseOid"]), "."])).await?;
-    postgres.restart().await?;
-    postgres.connect().await?.batch_execute("CREATE DATABASE shop").await?;
+    let kept = read_json(files, "database.json")?;
+    let postgres = impersonate(&kept).await?;
     let client = postgres.connect_to("shop").await?;
     client.batch_execute(&fs::read_to_string(files.join("schema.sql"))?).await?;
     let table: u32 = client.query_one("SELECT 'customers'::regclass::oid", &[]).await?.get(0);
@@ -154,13 +144,7 @@ async fn recreate_database(files: &Path) -> Result<Server> {
     client.batch_execute("DO $$ BEGIN WHILE txid_current() < 2000 LOOP COMMIT; END LOOP; END $$").await?;
     let (config, url) = (format!("--config={}/member.toml", files.display()), shop_url(&postgres));
     Pillion::new("cdc init --apply").args([config.as_str(), "--postgres", &url]).succeed().await?;
-    let skip = "SELECT pg_logical_emit_message(false, 'skip', '') IS NULL OR pg_switch_wal() > $1::text::pg_lsn";
-    wait_for("the WAL to pass the connector's progress", || async {
-        Ok(client.query_one(skip, &[&kept["slotLsn"].as_str()]).await?.get::<_, bool>(0).then_some(()))
-    })
-    .await?;
-    let advance = "SELECT pg_replication_slot_advance(slot_name, $1::text::pg_lsn) FROM pg_replication_slots";
-    client.execute(advance, &[&kept["slotLsn"].as_str()]).await?;
+    advance_slot(&postgres, "pillion_tables", &kept["slotLsn"]).await?;
 
     let create = "CREATE TABLE pillion_replica_sets (name text PRIMARY KEY, version int8 NOT NULL,
         system_id int8 NOT NULL, timeline int8 NOT NULL, document text NOT NULL)";
@@ -169,12 +153,4 @@ async fn recreate_database(files: &Path) -> Result<Server> {
         SELECT * FROM json_populate_record(NULL::pillion_replica_sets, $1::text::json)";
     client.execute(insert, &[&kept["row"].to_string()]).await?;
     Ok(postgres)
-}
-
-fn shop_url(postgres: &Server) -> String {
-    format!("postgresql://postgres@127.0.0.1:{}/shop", postgres.port())
-}
-
-fn read_json(folder: &Path, name: &str) -> Result<Value> {
-    Ok(serde_json::from_str(&fs::read_to_string(folder.join(name))?)?)
 }

@@ -1,0 +1,165 @@
+//! Single nodes of earlier releases with their databases, started by this build: `make test-upgrade`.
+//!
+//! nodes/VERSION.tar.gz holds the directory of a node that was killed, its settings, its backups, a restored directory, and
+//! the SQL that recreates its database. It has an outbox with scheduled events, a polled outbox, enough captured tables for
+//! progress record version 3, a working and a failed subscription, and a group of the consumer protocol. `write_node.py`
+//! writes it.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context, Result, ensure};
+use pillion_test_kit::{Pillion, Running, succeed, tool, wait_for};
+use pillion_test_postgres::{HeldPort, Server};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use super::database::{advance_slot, impersonate, read_json, shop_url};
+use super::releases::includes;
+use super::scene::{read, verify};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_nodes_of_earlier_releases_resume_with_everything_they_stored() -> Result<()> {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/recovery/nodes");
+    let archives = fs::read_dir(&folder)?.collect::<std::io::Result<Vec<_>>>()?;
+    ensure!(!archives.is_empty(), "no node is kept in {}", folder.display());
+    for archive in archives {
+        resumes(&archive.path()).await.with_context(|| archive.path().display().to_string())?;
+    }
+    Ok(())
+}
+
+async fn resumes(archive: &Path) -> Result<()> {
+    let node = Node::unpack(archive).await?;
+    node.failure_is_recorded().await?;
+    let mut restored = node.start("restored").await?;
+    restored.log_with("restored from a backup").await?;
+    let events = read(&restored, "outbox.event.order", "%s\\n").await?;
+    ensure!(events == ["1", "2", "3", "4"], "the restored directory has {events:?}");
+    restored.terminate().await?;
+
+    // The WAL does not carry this change of a row, so only the stored fingerprint reveals it.
+    node.execute("ALTER TABLE t279 ALTER body TYPE bigint USING 7").await?;
+    let mut broker = node.start("data").await?;
+    node.continues(&broker).await.with_context(|| broker.log())?;
+    broker.terminate().await?;
+    let (is_valid, report) = verify(broker.data()).await?;
+    ensure!(is_valid, "{report}");
+    Ok(())
+}
+
+/// An archive's files and its database.
+struct Node {
+    files: TempDir,
+    postgres: Server,
+}
+
+impl Node {
+    async fn unpack(archive: &Path) -> Result<Self> {
+        let files = tempfile::tempdir()?;
+        succeed(tool("tar").args(["--no-same-owner", "-xzf"]).arg(archive).arg("-C").arg(files.path())).await?;
+        let kept = read_json(files.path(), "database.json")?;
+        let postgres = impersonate(&kept).await?;
+        let mut psql = tool(postgres.binaries().join("psql"));
+        psql.args(["-X", "-v", "ON_ERROR_STOP=1", "-f", "schema.sql", "-f", "rows.sql", &shop_url(&postgres)]);
+        succeed(psql.current_dir(&files)).await?;
+
+        let client = postgres.connect_to("shop").await?;
+        let skip = format!("DO $$ BEGIN WHILE txid_current() < {} LOOP COMMIT; END LOOP; END $$", kept["transaction"]);
+        client.batch_execute(&skip).await?;
+        let slots = kept["slots"].as_object().context("no slots")?;
+        for slot in slots.keys() {
+            client.execute("SELECT pg_create_logical_replication_slot($1::text::name, 'pgoutput')", &[slot]).await?;
+        }
+        for (slot, position) in slots {
+            advance_slot(&postgres, slot, position).await?;
+        }
+        let [released, current] = [kept["port"].to_string(), postgres.port().to_string()].map(|it| format!(":{it}/"));
+        for path in ["node.toml", "data/failures.json"].map(|name| files.path().join(name)) {
+            fs::write(&path, fs::read_to_string(&path)?.replace(&released, &current))?;
+        }
+        Ok(Self { files, postgres })
+    }
+
+    fn configured(&self, command: Pillion) -> Pillion {
+        command.arg("--config=node.toml").current_dir(&self.files)
+    }
+
+    async fn start(&self, directory: &str) -> Result<Running> {
+        self.configured(Pillion::server("run")).data(self.files.path().join(directory)).start().await
+    }
+
+    /// No broker runs, so only `failures.json` has the age of the failure.
+    async fn failure_is_recorded(&self) -> Result<()> {
+        let (status, closed) = (self.configured(Pillion::new("subscription status oversized")), HeldPort::any()?);
+        let (_, printed, _) = status.envs([("PILLION_BOOTSTRAP", closed.address().to_string())]).output().await?;
+        ensure!(printed.contains("has 2000 bytes") && printed.contains("(recorded "), "{printed}");
+        Ok(())
+    }
+
+    async fn is_unchanged(&self, broker: &Running) -> Result<()> {
+        let parse = |text: &str| text.lines().map(serde_json::from_str::<Value>).collect::<Result<Value, _>>();
+        for (command, released) in read_json(self.files.path(), "expected.json")?.as_object().context("no commands")? {
+            let (current, released) = (broker.cli(command).succeed().await?, released.as_str().context("no output")?);
+            ensure!(
+                includes(&parse(&current)?, &parse(released)?),
+                "{command} printed {current} instead of {released}"
+            );
+        }
+        Ok(())
+    }
+
+    async fn continues(&self, broker: &Running) -> Result<()> {
+        self.is_unchanged(broker).await?;
+        self.tables_continue(broker).await.context("captured tables")?;
+        self.subscription_continues(broker).await.context("the subscription")?;
+        self.execute("INSERT INTO polled (payload) VALUES ('3')").await?;
+        let polled = values_until(broker, "outbox.event.poll", "3").await?;
+        ensure!(polled == ["1", "2", "3"], "{polled:?}");
+        let next = broker.cli("consume outbox.event.order --group readers --group-protocol consumer --count 1");
+        let next = next.succeed().await?;
+        ensure!(next == "4\n", "the consumer group resumed with {next}");
+
+        // A backup that had lost its note would begin a second history, and `verify` would ask for a choice.
+        self.configured(Pillion::new("backup now")).succeed().await?;
+        self.configured(Pillion::new("backup verify --all")).succeed().await.map(drop)
+    }
+
+    /// The altered table is published again, and the others are not.
+    async fn tables_continue(&self, broker: &Running) -> Result<()> {
+        let resynchronized = values_until(broker, "pillion.public.t279", r#""body":7"#).await?;
+        ensure!(resynchronized.len() == 2 && resynchronized[0].contains(r#""body":1"#), "{resynchronized:?}");
+        self.execute("INSERT INTO t0 VALUES (2, 2); INSERT INTO t278 VALUES (2, 2)").await?;
+        for topic in ["pillion.public.t0", "pillion.public.t278"] {
+            let changes = values_until(broker, topic, r#""body":2"#).await?;
+            ensure!(changes.len() == 2, "{topic}: {changes:?}");
+        }
+        Ok(())
+    }
+
+    /// A repeat of the handled event is skipped, the waiting event is released, and the others keep their state.
+    async fn subscription_continues(&self, broker: &Running) -> Result<()> {
+        let repeat = "produce outbox.event.order -k a -H id=00000000-0000-0000-0000-000000000001 -H type=Handled";
+        broker.cli(repeat).input("1\n").succeed().await?;
+        self.execute("UPDATE scheduled_events SET deliver_at = now()").await?;
+        let client = self.postgres.connect_to("shop").await?;
+        let list = "SELECT string_agg(concat_ws(' ', seq, key, payload, attempts, error), ', ' ORDER BY seq)
+            FROM received_events HAVING bool_or(key = 'e')";
+        let events = wait_for("the scheduled event", || async { Ok(client.query_opt(list, &[]).await?) }).await?;
+        let events: String = events.get(0);
+        ensure!(events == "2 b 2 1 no such customer, 3 c 3 0, 4 d 4 0, 5 e 5 0", "{events}");
+        Ok(())
+    }
+
+    async fn execute(&self, statements: &str) -> Result<()> {
+        Ok(self.postgres.connect_to("shop").await?.batch_execute(statements).await?)
+    }
+}
+
+/// Waits until a topic's last value contains `text`, and returns all values.
+async fn values_until(broker: &Running, topic: &str, text: &str) -> Result<Vec<String>> {
+    wait_for("the new record", || async {
+        Ok(Some(read(broker, topic, "%s\\n").await?).filter(|all| all.last().is_some_and(|last| last.contains(text))))
+    })
+    .await
+}

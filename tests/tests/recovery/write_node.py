@@ -1,0 +1,213 @@
+"""Writes what a single node and its database store to an archive for nodes.rs: write_node.py PROGRAM ARCHIVE."""
+
+import json
+import os
+import sys
+import tarfile
+from contextlib import ExitStack
+from dataclasses import dataclass
+from pathlib import Path
+
+sys.dont_write_bytecode = True
+sys.path.append(str(Path(__file__).resolve().parents[2] / "peers"))
+
+from harness import Failed, Postgres, Program, free_ports, run, scratch_folder, wait_for
+
+SETTINGS = r"""
+log.dirs = "data"
+backup.url = "backups"
+offsets.topic.num.partitions = 1
+transaction.state.log.num.partitions = 1
+num.partitions = 1
+# Nothing expires, however old the archive is.
+offsets.retention.minutes = 100000000
+transactional.id.expiration.ms = 2147483647
+log.retention.ms = -1
+log.min.free.bytes = 0
+ui.listen = "none"
+
+[connector.outbox]
+postgres.url = "{url}"
+slot.name = "outbox"
+publication.name = "outbox"
+schedule.table = "scheduled_events"
+
+[connector.polled]
+postgres.url = "{url}"
+slot.name = "polled"
+message.prefix = "none"
+table.include.list = "public.polled"
+source.mode = "polling"
+snapshot = "initial"
+poll.interval.ms = 50
+
+[connector.tables]
+postgres.url = "{url}"
+slot.name = "tables"
+publication.name = "tables"
+capture = "tables"
+preset = "readable"
+snapshot.mode = "no_data"
+resync.mode = "always"
+table.include.list = 'public\.t\d+'
+
+[subscription.billing]
+postgres.url = "{url}"
+topics = "outbox.event.order"
+deduplicate.retention.ms = 3000000000000
+
+[subscription.oversized]
+postgres.url = "{url}"
+topics = "large"
+table = "oversized"
+max.record.bytes = 1024
+"""
+# The state of this many tables exceeds 16 KiB, from which a progress record has version 3.
+TABLES = """
+DO $$ BEGIN FOR n IN 0..279 LOOP
+    WHILE lo_create(0) < 18000 + 10 * n LOOP END LOOP;
+    EXECUTE format('CREATE TABLE t%s (id int PRIMARY KEY, body int)', n);
+END LOOP; END $$;
+"""
+POLLED = """
+CREATE TABLE polled (id serial PRIMARY KEY, aggregatetype text DEFAULT 'poll', aggregateid text DEFAULT '1',
+    type text DEFAULT 'Polled', payload jsonb);
+INSERT INTO polled (payload) VALUES ('1'), ('2');
+"""
+EVENTS = """
+INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload) VALUES
+    ('00000000-0000-0000-0000-000000000001', 'order', 'a', 'Handled', '1'),
+    (gen_random_uuid(), 'order', 'b', 'Failing', '2'),
+    (gen_random_uuid(), 'order', 'c', 'Pending', '3');
+INSERT INTO scheduled_events (id, aggregatetype, aggregateid, type, payload, deliver_at) VALUES
+    (gen_random_uuid(), 'order', 'd', 'Released', '4', now()),
+    (gen_random_uuid(), 'order', 'e', 'Waiting', '5', '2999-01-01');
+"""
+# The commands whose output must stay the same.
+READS = [
+    "consume outbox.event.order --exit-at-end --read-committed --json",
+    "consume outbox.event.poll --exit-at-end --read-committed --json",
+    "consume pillion.public.t0 --exit-at-end --read-committed --json",
+    "group describe readers --json",
+]
+
+
+@dataclass
+class Node:
+    """The program with its broker's port and its database. It runs in the folder of the files that are kept."""
+
+    program: str
+    port: int
+    postgres: Postgres
+
+    def client(self, line: str, text: str = "") -> str:
+        return run([self.program, *line.split(), f"--bootstrap=127.0.0.1:{self.port}"], text=text)
+
+    def configured(self, line: str) -> str:
+        variables = {"PILLION_BOOTSTRAP": f"127.0.0.1:{self.port}"}
+        return run([self.program, *line.split(), "--config=node.toml"], variables)
+
+    def until(self, condition: str) -> None:
+        wait_for(condition, lambda: self.postgres.query(f"SELECT 1 WHERE {condition}"))
+
+
+def create_schema(node: Node) -> None:
+    """Connectors store OIDs and transaction ids, so each step skips to the same ones on any version of PostgreSQL."""
+    steps = [
+        lambda: TABLES,
+        lambda: POLLED,
+        lambda: node.configured("outbox init --connector outbox --scheduled --only migration"),
+        lambda: node.configured("cdc init --connector tables --only migration"),
+        lambda: node.configured("subscription init billing") + node.configured("subscription init oversized"),
+    ]
+    schema = ""
+    for number, step in enumerate(steps):
+        skip = f"""
+DO $$ BEGIN
+    WHILE lo_create(0) < {21000 + 200 * number if number else 0} LOOP END LOOP;
+    WHILE txid_current() < {1000 + 100 * number} LOOP COMMIT; END LOOP;
+END $$;
+"""
+        statements = skip + step()
+        node.postgres.query(statements)
+        schema += statements
+    Path("schema.sql").write_text(schema)
+    # The test creates its slots on a new server, and can only move them forward to these ones' positions.
+    node.postgres.query("SELECT pg_logical_emit_message(false, 'skip', ''), pg_switch_wal();" * 8)
+    for command in ("outbox init --connector outbox", "cdc init --connector tables"):
+        node.postgres.query(node.configured(f"{command} --only slot"))
+
+
+def fill(node: Node) -> None:
+    node.postgres.query("INSERT INTO t0 VALUES (1, 1); INSERT INTO t279 VALUES (1, 1)")
+    for topic in ("outbox.event.poll --count 2", "pillion.public.t0 --count 1", "pillion.public.t279 --count 1"):
+        node.client(f"consume {topic} --read-committed --wait")
+    node.postgres.query(EVENTS)
+    node.until("(SELECT count(*) FROM received_events) = 4")
+    node.postgres.query("SELECT received_events_take(); SELECT received_events_fail(2, 'no such customer')")
+    node.client("consume outbox.event.order --read-committed --group readers --group-protocol consumer --count 3")
+    node.client("topic create large")
+    node.client("produce large", "x" * 2000)
+    wait_for("the subscription to fail", Path("data/failures.json").exists)
+    node.configured("backup now")
+    node.configured("restore --data-dir restored")
+
+    # A table's first row changes the state. Near the state's end, the change is small enough to be written alone.
+    [[streamed]] = node.postgres.query("INSERT INTO t278 VALUES (1, 1) RETURNING pg_current_wal_insert_lsn()")[:1]
+    node.client("consume pillion.public.t278 --read-committed --wait --count 1")
+    node.until(f"(SELECT confirmed_flush_lsn > '{streamed}' FROM pg_replication_slots WHERE slot_name = 'tables')")
+    Path("expected.json").write_text(json.dumps({line: node.client(line) for line in READS}, indent=1))
+    [progress] = [name for name in node.client("topic list --internal").split() if name.endswith("-tables")]
+    keys = node.client(rf"consume {progress} --exit-at-end --read-committed --format %k\n").split()
+    if keys[-1] != "tables/delta":
+        raise Failed(f"the last progress record does not have version 3: {keys[-3:]}")
+
+
+def dump(postgres: Postgres) -> None:
+    """Writes the rows that the schema lacks, and what identifies the server."""
+    tables = ["t0", "t278", "t279", "outbox", "scheduled_events", "received_events*", "oversized*"]
+    rows = run([f"{postgres.binaries}/pg_dump", "--data-only", *(f"--table={name}" for name in tables), postgres.url])
+    # Only recent versions of psql know \restrict.
+    lines = [line for line in rows.splitlines(True) if not line.startswith(("\\restrict", "\\unrestrict"))]
+    Path("rows.sql").write_text("".join(lines))
+    [[database]] = postgres.query("""
+        SELECT json_build_object('system', system_identifier, 'transaction', txid_current(),
+            'databaseOid', (SELECT oid::int8 FROM pg_database WHERE datname = 'shop'),
+            'slots', (SELECT json_object_agg(slot_name, confirmed_flush_lsn) FROM pg_replication_slots))
+        FROM pg_control_system()""")
+    Path("database.json").write_text(json.dumps(json.loads(database) | {"port": postgres.port}))
+
+
+def write(program: str, folder: Path, processes: ExitStack) -> None:
+    # Autovacuum would take transaction ids.
+    postgres = Postgres(folder, ["autovacuum=off"])
+    processes.callback(postgres.stop)
+    postgres.query("CREATE DATABASE shop")
+    postgres.url = postgres.url.removesuffix("postgres") + "shop"
+    Path("node.toml").write_text(SETTINGS.lstrip().format(url=postgres.url))
+    node = Node(program, free_ports(1)[0], postgres)
+    create_schema(node)
+    command = [program, "run", "--config=node.toml", f"--listen=127.0.0.1:{node.port}"]
+    process = Program("pillion", command, folder / "pillion.log")
+    processes.callback(process.kill)
+    fill(node)
+    process.kill()
+    dump(postgres)
+
+
+def main() -> None:
+    program, archive = (Path(argument).resolve() for argument in sys.argv[1:])
+    if archive.exists():
+        sys.exit(f"{archive} exists. A release's data is written once.")
+    with scratch_folder() as folder, ExitStack() as processes:
+        (folder / "kept").mkdir()
+        os.chdir(folder / "kept")
+        write(str(program), folder, processes)
+        with tarfile.open(archive, "w:gz") as tar:
+            for path in sorted(Path().iterdir()):
+                tar.add(path)
+    print(f"{archive}: {archive.stat().st_size} bytes")
+
+
+if __name__ == "__main__":
+    main()
