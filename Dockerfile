@@ -5,6 +5,7 @@
 #   docker build -t pillion .                      the broker and the connector, one binary
 #   docker build -t pillion-saga --target saga .   the example's services; the argument names one
 #   docker build -t localhost/pillion-testcontainers:0.2.0 --target testcontainers .    a broker for tests
+#   docker build --target binaries --output DIR .  no image, only the programs `pillion` and `shop`
 #
 # Add `--build-context programs=DIR` to take `pillion`, or `shop` for the example, from DIR instead of compiling.
 # They must be static, or run on Debian 12.
@@ -28,6 +29,9 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
     if [ "$PROFILE" = demo ]; then export CFLAGS="-O0 -g0"; fi \
  && cargo build --profile "$PROFILE" --locked --package pillion --package pillion-saga \
  && cp "target/$PROFILE/pillion" "target/$PROFILE/shop" /
+
+FROM scratch AS binaries
+COPY --from=programs /pillion /shop /
 
 # The source of the libraries and CA certificates.
 FROM debian:bookworm-slim AS system

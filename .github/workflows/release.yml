@@ -20,38 +20,35 @@ jobs:
       matrix:
         # Each program is built on its own architecture, because packaging and testing run it.
         include:
-          - { target: x86_64-unknown-linux-musl, runner: ubuntu-24.04 }
-          - { target: aarch64-unknown-linux-musl, runner: ubuntu-24.04-arm }
+          - { target: x86_64-unknown-linux-gnu, runner: ubuntu-24.04 }
+          - { target: aarch64-unknown-linux-gnu, runner: ubuntu-24.04-arm }
           - { target: x86_64-apple-darwin, runner: macos-15-intel }
           - { target: aarch64-apple-darwin, runner: macos-15 }
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 120
     env:
-      TARGET: ${{ matrix.target }}
-      PILLION: target/${{ matrix.target }}/release/pillion
+      PILLION: target/release/pillion
       NPM_SCOPE: ${{ vars.NPM_SCOPE }}
     steps:
       - uses: actions/checkout@v4
-      - if: runner.os == 'Linux'
-        run: sudo apt-get update && sudo apt-get install --yes musl-tools postgresql
-      - if: runner.os == 'macOS'
+      - name: Build on Debian 12
+        # The tests and the figures are from its glibc, and the images take their libraries from it.
+        if: runner.os == 'Linux'
+        run: |
+          sudo apt-get update && sudo apt-get install --yes postgresql
+          docker build --target binaries --output target/release .
+          echo "SHOP=target/release/shop" >> "$GITHUB_ENV"
+      - name: Build on macOS
+        if: runner.os == 'macOS'
         run: |
           brew install postgresql@17
           echo "$(brew --prefix postgresql@17)/bin" >> "$GITHUB_PATH"
-      - run: |
-          rustup toolchain install 1.95 --profile minimal --target "$TARGET"
+          rustup toolchain install 1.95 --profile minimal
           rustup default 1.95
-          cargo build --release --locked --package pillion --target "$TARGET"
+          cargo build --release --locked --package pillion
       - name: The version matches the tag
         if: github.event_name == 'push'
         run: test "$("$PILLION" --version)" = "pillion ${GITHUB_REF_NAME#v}"
-      - name: Build the demo's shop
-        # It is not static, so it is built on Debian 12, where its image's libraries come from.
-        if: runner.os == 'Linux'
-        run: |
-          file "$PILLION" | grep -E 'static(ally|-pie) linked'
-          docker build --target saga --output "$RUNNER_TEMP/saga" .
-          echo "SHOP=$RUNNER_TEMP/saga/usr/local/bin/shop" >> "$GITHUB_ENV"
       - run: make dist test-packages
       - uses: actions/upload-artifact@v4
         with:
@@ -76,7 +73,7 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/download-artifact@v4
         with:
-          name: ${{ matrix.machine }}-unknown-linux-musl
+          name: ${{ matrix.machine }}-unknown-linux-gnu
           path: target/dist
       - name: Build the images from the archive's programs
         run: |
