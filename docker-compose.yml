@@ -1,7 +1,8 @@
 # The demo shop: eight services with their outboxes in PostgreSQL, pillion as the broker and the connector, and Jaeger.
 #
-#   docker compose up --build --wait
-#   docker compose run --rm orders             place a few sample orders
+#   docker compose up                          build the missing images, start the shop, and run a first order's saga
+#   docker compose up --build --wait           the same in the background, with images of the current source
+#   docker compose run --rm orders             place more orders, including some that must be compensated
 #   docker compose down                        stop; add -v to delete the data
 #
 #   http://localhost:8080                      the shop: place an order, follow its saga and open its trace
@@ -90,7 +91,7 @@ x-member: &member
   pull_policy: never
   profiles: [replicas]
   mem_limit: 64m
-  command: [run, --auto-init, --set=on.failure=pause]
+  command: [run, --auto-init, --set=on.error=dead-letter, --set=on.failure=pause]
   depends_on:
     ticker-db: { condition: service_healthy }
   healthcheck:
@@ -222,6 +223,37 @@ services:
     ports:
       - 127.0.0.1:${SHOP_PORT:-8080}:8080
 
+  # Places an order unless one has been completed, and prints the shop's address once its saga has ended. It keeps
+  # running, because `up --wait` takes an exit for a failure.
+  first-order:
+    image: busybox:1.37.0
+    mem_limit: 32m
+    init: true
+    command:
+      - sh
+      - -ec
+      - |
+        rm -f /tmp/completed
+        completed() { timeout 10 wget -q -O - 'http://storefront:8080/sagas?state=completed' | grep -q orderId; }
+        completed || timeout 30 wget -q -O /dev/null --header 'Content-Type: application/json' http://storefront:8080/orders \
+          --post-data '{"customer": "ada", "sku": "bicycle", "quantity": 1, "amountCents": 45000, "style": "orchestrated"}'
+        for _ in $$(seq 80); do completed && break; sleep 1; done
+        completed || { echo "The first order's saga has not completed. See the logs of order and pillion."; exit 1; }
+        echo "The first order's saga has completed. The shop is at http://localhost:${SHOP_PORT:-8080}"
+        touch /tmp/completed
+        exec sleep infinity
+    depends_on: &whole-shop
+      storefront: { condition: service_healthy }
+      order: { condition: service_healthy }
+      payment: { condition: service_healthy }
+      inventory: { condition: service_healthy }
+      mailer: { condition: service_healthy }
+      loyalty: { condition: service_healthy }
+      history: { condition: service_healthy }
+    healthcheck:
+      <<: *probe
+      test: [CMD, test, -e, /tmp/completed]
+
   # docker compose run --rm orders
   orders:
     image: pillion-saga:${PILLION_BUILD_PROFILE:-demo}
@@ -230,14 +262,7 @@ services:
     mem_limit: 64m
     command: [place-orders]
     environment: { SHOP_URL: "http://storefront:8080" }
-    depends_on:
-      storefront: { condition: service_healthy }
-      order: { condition: service_healthy }
-      payment: { condition: service_healthy }
-      inventory: { condition: service_healthy }
-      mailer: { condition: service_healthy }
-      loyalty: { condition: service_healthy }
-      history: { condition: service_healthy }
+    depends_on: *whole-shop
 
   # Only with `--profile kafka` and BROKER=kafka:9092.
   kafka:

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Brings docker-compose.yml up as a user would; places orders of both styles, some of which must be compensated; registers
-# a customer, and one more while that service's database is paused; and reads the traces back from Jaeger. Then down and
-# up again: what was ordered is still there. Takes everything down; ends with 0 only if all of it was there.
-# replicas.sh then checks the profile `replicas`.
+# Removes the images pillion:demo and pillion-saga:demo, and checks that a plain `docker compose up` builds them and runs a
+# saga. It then writes a bad outbox row, places orders of both styles, some of which must be compensated, registers
+# customers, one while that service's database is paused, and reads the traces from Jaeger. The orders must survive `down`
+# and `up`. replicas.sh then checks the profile `replicas`.
 #
 #   tests/compose/run.sh                       needs docker with compose v2, python3 and curl
 #   KEEP=1 tests/compose/run.sh                leaves it running, for a look around
@@ -39,24 +39,45 @@ finish() {
 trap finish EXIT
 trap 'exit 130' INT TERM
 
+fail() {
+    echo "$*" >&2
+    exit 1
+}
+completed_sagas() {
+    curl --silent --fail "http://127.0.0.1:$SHOP_PORT/sagas?state=completed" |
+        python3 -c 'import json, sys; print(len(json.load(sys.stdin)["sagas"]))'
+}
+
+# Somebody else could publish our images' names, so no service of any profile may pull them.
+docker compose --profile '*' config --format json | python3 -c '
+import json, sys
+for name, service in json.load(sys.stdin)["services"].items():
+    if "pillion" in service["image"] and service.get("pull_policy") != "never":
+        sys.exit(f"the service {name} needs pull_policy: never")'
+
+tag=${PILLION_BUILD_PROFILE:-demo}
 if [ -z "${PREBUILT:-}" ]; then
-    docker compose --profile tools build
+    docker image rm --force --no-prune "pillion:$tag" "pillion-saga:$tag" 2>/dev/null || true
+    [ -z "$(docker image ls --quiet "pillion:$tag")$(docker image ls --quiet "pillion-saga:$tag")" ] ||
+        fail "cannot remove the images pillion:$tag and pillion-saga:$tag"
 fi
-began=$(date +%s%3N)
 docker compose up --wait --wait-timeout 600
-echo "from images to all healthy: $(($(date +%s%3N) - began)) ms"
-docker image inspect --format 'image pillion: {{.Size}} bytes' "pillion:${PILLION_BUILD_PROFILE:-demo}"
+[ "$(completed_sagas)" = 1 ] || fail "up has completed $(completed_sagas) sagas instead of one"
+docker image inspect --format 'image pillion: {{.Size}} bytes' "pillion:$tag"
+
+# No topic can have this row's name. The sagas that follow use the same connector.
+docker compose exec -T order-db psql -U shop order -c "INSERT INTO outbox (id, aggregatetype, aggregateid, type, payload)
+    VALUES (gen_random_uuid(), 'order line', '1', 'Added', '{}')"
 docker compose run --rm orders
+docker compose exec -T pillion pillion consume outbox.dead-letter --bootstrap "${BROKER:-pillion:9092}" --read-committed --exit-at-end |
+    grep 'order line' || fail "the bad row is not a dead letter"
 python3 tests/compose/saga.py
 
-placed=$(curl --silent "http://127.0.0.1:$SHOP_PORT/sagas?state=completed" | python3 -c 'import json, sys; print(len(json.load(sys.stdin)["sagas"]))')
+placed=$(completed_sagas)
 docker compose down
 docker compose up --wait --wait-timeout 600
-kept=$(curl --silent "http://127.0.0.1:$SHOP_PORT/sagas?state=completed" | python3 -c 'import json, sys; print(len(json.load(sys.stdin)["sagas"]))')
-if [ "$placed" != "$kept" ] || [ "$kept" = 0 ]; then
-    echo "$placed sagas had ended well before down, $kept are known after up"
-    exit 1
-fi
+kept=$(completed_sagas)
+[ "$placed" = "$kept" ] || fail "$placed sagas were completed before down, and $kept after up"
 docker compose run --rm orders
 
 PREBUILT=1 tests/compose/replicas.sh
