@@ -243,6 +243,7 @@ spec:
             - cdc
             - --auto-init
             - --slot=order
+            - --set=on.error=dead-letter
             - --set=on.failure=pause
             - --set=ui.metrics.listen=0.0.0.0:9181
             - --set=ui.allowed.hosts=localhost
@@ -344,6 +345,7 @@ spec:
             - cdc
             - --auto-init
             - --slot=payment
+            - --set=on.error=dead-letter
             - --set=on.failure=pause
             - --set=ui.metrics.listen=0.0.0.0:9181
             - --set=ui.allowed.hosts=localhost

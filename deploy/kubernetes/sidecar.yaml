@@ -53,6 +53,8 @@ spec:
             - --listen=127.0.0.1:9092
             # Creates the table, publication and slot. If the role lacks the privileges, run `pillion outbox init` once.
             - --auto-init
+            # A row that cannot be published goes to the topic outbox.dead-letter, and the later rows continue.
+            - --set=on.error=dead-letter
             # A failed connector is reported and retried, while the broker keeps running.
             - --set=on.failure=pause
             # Probes and Prometheus reach only health and metrics, by the pod's IP address. The web console shows records,

@@ -8,6 +8,7 @@ connectors:
   payment: { secret: payment-database }
 settings:
   auto.init: true
+  on.error: dead-letter
   log.retention.bytes: 1073741824
   listener.security.protocol.map: CLIENT:SASL_SSL
   sasl.enabled.mechanisms: [SCRAM-SHA-512]

@@ -21,6 +21,7 @@ connectors: {}
 #   connector.order.auto.init: true
 #   listener.security.protocol.map: CLIENT:SASL_SSL
 settings:
+  # on.error: dead-letter # recommended; otherwise a row that cannot be published fails its connector, and later rows wait
   on.failure: pause # a failed connector is reported and retried, while the broker keeps running
 
 # More environment variables, in Kubernetes' format, such as PILLION_SASL_SCRAM_USERS or OTEL_EXPORTER_OTLP_ENDPOINT.

@@ -99,6 +99,8 @@ async fn the_shared_broker_manifest_carries_an_event_to_the_one_service_that_may
     let console = logged_address(&connector, "console on ").await?;
     let is_ready = || async { Ok((http::get(&console, "/readyz").await?.status == 200).then_some(())) };
     wait_for("readiness", is_ready).await.with_context(|| connector.log())?;
+    // No topic can have this name, and the row must not hold up the next one.
+    Rows::of("order line").insert(&database).await?;
     first_event().insert(&database).await?;
 
     let consume = |service: &str, flags: &[&str]| {
