@@ -171,7 +171,11 @@ impl Arguments {
         let others = local.iter().map(|it| &it.config.table).chain(&timers).map(|table| (table, None));
         database.watch(&Vec::from_iter(outboxes.chain(others))).await?;
         for connector in &mut connectors {
-            connector.adopt_if_recreated(&database).await?;
+            // The developer could not fix the cause without a running PostgreSQL.
+            if let Err(error) = connector.adopt_if_recreated(&database).await {
+                let reason = format!("{error:#}");
+                tracing::warn!(reason, "the outbox's existing rows are not published; use `pillion outbox republish`");
+            }
         }
         let mut tables = Vec::new();
         for subscription in &local {

@@ -105,6 +105,15 @@ impl Dev {
         Ok(stdout + &stderr)
     }
 
+    /// Repeats the command, because it waits only briefly for the console.
+    async fn until_reported(&self, command: &str, is_expected: impl Fn(&str) -> bool) -> Result<()> {
+        let check = || async { Ok(is_expected(&self.report(command).await?).then_some(())) };
+        match wait_for(command, check).await {
+            Ok(()) => Ok(()),
+            Err(error) => Err(error.context(self.report(command).await?)),
+        }
+    }
+
     /// Sends a timer with the key `t` all the way, and returns the keys that have been received.
     async fn received_after_timer(&self) -> Result<String> {
         self.until("select count(*) from scheduled_events").await?;
@@ -178,7 +187,7 @@ async fn events_timers_and_the_subscription_work_again_after_a_reset() -> Result
     dev.sql(RESET).await?;
     dev.running.log_with("waiting for your migration to create the outbox").await?;
     dev.running.log_with("the connector has failed").await?;
-    assert!(dev.report("doctor").await?.contains("failed   connector     failed: "));
+    dev.until_reported("doctor", |it| it.contains("failed   connector     failed: ")).await?;
     dev.sql(&format!("{OUTBOX} {}", event("2"))).await?;
     assert_eq!(dev.received_after_timer().await?, "2t");
     dev.stop().await
@@ -227,13 +236,13 @@ async fn a_row_that_lacks_a_column_becomes_a_dead_letter_that_is_reported_and_ca
     assert_eq!(dev.received_after_timer().await?, "t");
     let letter = dev.running.cli("consume outbox.dead-letter --wait --count 1").succeed().await?;
     assert!(letter.contains("has no column `aggregateid`") && letter.contains(r#""key":"1""#), "{letter}");
-    assert!(dev.report("doctor").await?.contains("warning  dead letters  1 event not published"));
-    assert!(dev.report("status").await?.contains("1 open of 1"));
+    dev.until_reported("doctor", |it| it.contains("warning  dead letters  1 event not published")).await?;
+    dev.until_reported("status", |it| it.contains("1 open of 1")).await?;
 
     let replay = dev.running.cli("dead-letter replay 0:0 --column aggregateid=1 --column key --postgres");
     replay.arg(&dev.url).succeed().await?;
     assert_eq!(dev.received_after_timer().await?, "1t");
-    assert!(!dev.report("doctor").await?.contains("dead letters"));
+    dev.until_reported("doctor", |it| it.contains("ok       connector") && !it.contains("dead letters")).await?;
     dev.stop().await
 }
 
@@ -286,11 +295,7 @@ async fn alembic_and_prisma_find_only_the_developers_tables() -> Result<()> {
     assert_eq!(dev.published(2).await?, "t1");
     dev.running.until_ready().await?;
     assert_eq!(list("true").await?, "outbox");
-    let has_no_problem = || async {
-        let status = dev.report("status").await?;
-        Ok((status.contains("streaming") && !status.contains("connector default")).then_some(()))
-    };
-    wait_for("a status without problems", has_no_problem).await?;
+    dev.until_reported("status", |it| it.contains("streaming") && !it.contains("connector default")).await?;
     dev.stop().await
 }
 
@@ -346,6 +351,72 @@ async fn timers_and_received_events_outlast_a_prisma_migration_but_not_its_reset
     let copies = "select string_agg(tablename, ' ') from pg_tables where schemaname = 'pillion_replaced'";
     let copies: String = dev.client.query_one(copies, &[]).await?.get(0);
     assert!(copies.starts_with("outbox_") && !copies.contains(' '), "{copies}");
+    dev.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_developers_views_keys_and_columns_neither_block_prisma_nor_lose_values() -> Result<()> {
+    let dev = Dev::start("").await?;
+    dev.sql("create schema audit; create table audit.seen (id uuid references outbox)").await?;
+    dev.prisma().await?.batch_execute(RESET).await?;
+    assert_eq!(dev.received_after_timer().await?, "t");
+
+    dev.sql(
+        "create view recent as table outbox; alter table scheduled_events add note text;
+        insert into scheduled_events (id, aggregatetype, aggregateid, type, deliver_at, note)
+        values (gen_random_uuid(), 'order', 'p', 'Pending', now() + '1 day', 'mine')",
+    )
+    .await?;
+    dev.prisma().await?.batch_execute(OUTBOX).await?;
+    let log = dev.running.log_with("pillion_replaced.scheduled_events_").await?;
+    let copy = log.split('"').find(|word| word.starts_with("pillion_replaced.scheduled_events_")).context("no copy")?;
+    dev.until(&format!("select from recent, scheduled_events, {copy} where note = 'mine'")).await?;
+    assert_eq!(dev.received_after_timer().await?, "t");
+    dev.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tables_that_release_0_2_0_had_set_aside_are_recreated_after_a_reset() -> Result<()> {
+    let dev = Dev::start("").await?;
+    dev.sql("insert into information_schema.pillion_dev_claimed values ('public.outbox', true)").await?;
+    let dev = dev.restart("").await?;
+    dev.sql(RESET).await?;
+    assert_eq!(dev.received_after_timer().await?, "t");
+    dev.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_connector_follows_the_name_of_a_renamed_database() -> Result<()> {
+    let dev = Dev::start("--no-subscription").await?;
+    let client = dev.maintenance().await?;
+    client.batch_execute("create database other").await?;
+    for (count, old, new) in [(1, "first", "other"), (2, "other", "first")] {
+        let end_sessions = "select pg_terminate_backend(pid) from pg_stat_activity where datname = 'postgres'";
+        let swap = format!("alter database postgres rename to {old}; alter database {new} rename to postgres");
+        client.batch_execute("alter database postgres allow_connections false").await?;
+        let swapped = || async { Ok(client.batch_execute(&format!("{end_sessions}; {swap}")).await.ok()) };
+        wait_for("the databases to be swapped", swapped).await?;
+        client.batch_execute("alter database postgres allow_connections true").await?;
+        connect(&dev.url)
+            .await?
+            .batch_execute(&format!("{} {}", OUTBOX.replace("table", "table if not exists"), event("1")))
+            .await?;
+        assert_eq!(dev.published(count).await?, "1".repeat(count));
+    }
+    dev.stop().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rows_that_cannot_be_published_in_a_recreated_database_do_not_prevent_a_start() -> Result<()> {
+    let mut dev = Dev::start("--no-subscription").await?;
+    let outbox = OUTBOX.replace("primary key", "");
+    dev.recreate_database(&format!("{outbox} create publication pillion_outbox for table outbox; {}", event("1")))
+        .await?;
+    // The first process may have been stopped while it was creating its slot.
+    let dev = dev.restart("--no-subscription --set slot.name=other").await?;
+    dev.running.log_with("pillion outbox republish").await?;
+    dev.sql(&event("2")).await?;
+    assert_eq!(dev.published(1).await?, "2");
     dev.stop().await
 }
 

@@ -54,6 +54,7 @@ impl DevConnector {
             return Ok(());
         }
         config.adopt_slot = true;
+        database.drop_slot_if_elsewhere(&config.slot).await?;
         // A table connector creates its own slot, and then reads its tables again.
         if config.capture.is_enabled() { Ok(()) } else { database.create_slot(&config.slot, &config.publication).await }
     }

@@ -15,6 +15,7 @@ pub(super) struct Database {
     closed: CancellationToken,
     /// The OID of the database that has the triggers.
     oid: u32,
+    was_replaced: bool,
     watched: Vec<(String, Option<String>)>,
     /// `pillion_dev_claimed` and `pillion_dev_offsets` as JSON, for the database's successor.
     copies: [String; 2],
@@ -45,7 +46,8 @@ impl Database {
             connected => connected?,
         };
         let copies = ["[]", "[]"].map(str::to_owned);
-        let mut database = Self { url: url.to_owned(), client, closed, oid: 0, watched: Vec::new(), copies };
+        let mut database =
+            Self { url: url.to_owned(), client, closed, oid: 0, was_replaced: false, watched: Vec::new(), copies };
         database.install_triggers().await?;
         database.oid = database.current_oid().await?;
         Ok(database)
@@ -78,12 +80,13 @@ impl Database {
             *copy = self.client.query_one(&query, &[]).await?.try_get(0)?;
         }
         self.oid = oid;
+        self.was_replaced |= is_replaced;
         Ok(is_replaced)
     }
 
-    /// Whether the first database was dropped at some time.
+    /// Whether the first database was dropped or renamed at some time.
     pub(super) fn is_recreated(&self) -> bool {
-        self.oid >= FIRST_USER_OID
+        self.was_replaced || self.oid >= FIRST_USER_OID
     }
 
     async fn current_oid(&self) -> Result<u32> {
@@ -108,6 +111,14 @@ impl Database {
         }
         let attach = "SELECT information_schema.pillion_dev_attach(relid) FROM pg_stat_user_tables";
         Ok(self.client.batch_execute(attach).await?)
+    }
+
+    /// A slot stays with a database that was renamed, where the connector cannot use it.
+    pub(super) async fn drop_slot_if_elsewhere(&self, slot: &str) -> Result<()> {
+        let drop = "SELECT pg_drop_replication_slot(slot_name) FROM pg_replication_slots
+            WHERE slot_name = $1 AND database <> current_database()";
+        self.client.execute(drop, &[&slot]).await?;
+        Ok(())
     }
 
     /// Creates a slot that is missing. Its stream begins with the rows that the publication's outboxes have.

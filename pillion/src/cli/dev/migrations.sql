@@ -112,7 +112,7 @@ BEGIN
 END $$;
 GRANT SELECT ON pillion_dev_provided TO PUBLIC;
 
--- Moves the provided tables of a schema to another, either all or none.
+-- Moves the provided tables of a schema to another, either all whose names are free there or none.
 CREATE OR REPLACE FUNCTION pillion_dev_move(source name, target name) RETURNS void
 LANGUAGE plpgsql SET search_path = information_schema SET application_name = pillion SET lock_timeout = '10s'
 SET client_min_messages = warning AS $$
@@ -121,7 +121,9 @@ DECLARE
 BEGIN
     FOR attempt IN 1..5 LOOP
         BEGIN
-            FOR it IN SELECT * FROM pillion_dev_provided WHERE nspname = source LOOP
+            FOR it IN SELECT * FROM pillion_dev_provided
+                WHERE nspname = source AND to_regclass(format('%I.%I', target, relname)) IS NULL
+            LOOP
                 EXECUTE format('CREATE SCHEMA IF NOT EXISTS %2$I; ALTER TABLE %1$s SET SCHEMA %2$I', it.relation, target);
                 IF to_regprocedure(format('%I.%I(integer)', source, it.relname || '_take')) IS NOT NULL THEN
                     EXECUTE format('ALTER FUNCTION %I.%I(integer) SET SCHEMA %I', source, it.relname || '_take', target);
@@ -155,9 +157,11 @@ BEGIN
 END $$;
 
 -- Copies scheduled or received events into a table's successor, in order and by column name. Returns false, and copies
--- nothing, if the successor rejects one.
+-- nothing, if the successor rejects one. If it lacks a column that has values, the rows are also kept in pillion_replaced.
 CREATE OR REPLACE FUNCTION pillion_dev_copy(source regclass, target regclass) RETURNS boolean
 LANGUAGE plpgsql SET search_path = information_schema AS $$
+DECLARE
+    loses_values boolean;
 BEGIN
     EXECUTE (SELECT format('INSERT INTO %s (%s) SELECT %s FROM %s ORDER BY seq', target, string_agg(quote_ident(attname), ', '),
             string_agg(format(CASE
@@ -167,6 +171,12 @@ BEGIN
                 ELSE '%I::text::%s' END, attname, format_type(t.atttypid, -1)), ', '), source)
         FROM pg_attribute s JOIN pg_attribute t USING (attname)
         WHERE s.attrelid = source AND t.attrelid = target AND t.attnum > 0 AND NOT t.attisdropped AND t.attidentity = '');
+    EXECUTE format('SELECT EXISTS (SELECT FROM %s kept, jsonb_object_keys(jsonb_strip_nulls(to_jsonb(kept.*))) pillion_dev_key
+        WHERE pillion_dev_key NOT IN (SELECT attname FROM pg_attribute WHERE attrelid = $1))', source) INTO loses_values USING target;
+    IF loses_values THEN
+        EXECUTE format('CREATE SCHEMA IF NOT EXISTS pillion_replaced; CREATE TABLE pillion_replaced.%I AS TABLE %s',
+            (SELECT left(relname, 48) || '_' || source::oid FROM pg_class WHERE oid = target), source);
+    END IF;
     RETURN true;
 EXCEPTION WHEN data_exception OR integrity_constraint_violation OR syntax_error_or_access_rule_violation THEN
     RETURN false;
@@ -178,20 +188,22 @@ CREATE OR REPLACE FUNCTION pillion_dev_settle() RETURNS void LANGUAGE plpgsql SE
 DECLARE
     aside oid := to_regnamespace('pillion_aside');
     has_left boolean;
-    is_reset boolean;
     it record;
 BEGIN
     IF aside IS NULL THEN
         RETURN;
     END IF;
     has_left := pg_try_advisory_xact_lock(hashtext('pillion_aside'));
-    is_reset := NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = 'public' AND oid < aside);
+    IF NOT EXISTS (SELECT FROM pg_namespace WHERE nspname = 'public' AND oid < aside) THEN
+        DROP SCHEMA pillion_aside CASCADE;
+        CREATE SCHEMA pillion_aside;
+    END IF;
     FOR it IN SELECT relation, successor, obj_description(successor, 'pg_class') = obj_description(relation, 'pg_class')
             AND EXISTS (SELECT FROM pg_attribute WHERE attrelid = relation AND attidentity <> '') AS has_same_events
         FROM pillion_dev_provided, to_regclass('public.' || quote_ident(relname)) successor
-        WHERE nspname = 'pillion_aside' AND (is_reset OR successor IS NOT NULL)
+        WHERE nspname = 'pillion_aside' AND successor IS NOT NULL
     LOOP
-        IF (CASE WHEN is_reset THEN true WHEN it.has_same_events THEN pillion_dev_copy(it.relation, it.successor) END) THEN
+        IF (CASE WHEN it.has_same_events THEN pillion_dev_copy(it.relation, it.successor) END) THEN
             EXECUTE format('TRUNCATE %s', it.relation);
         END IF;
         PERFORM pillion_dev_remove(ARRAY[it.relation]);
@@ -199,9 +211,15 @@ BEGIN
     IF has_left THEN
         PERFORM pillion_dev_move('pillion_aside', 'public');
         PERFORM pillion_dev_try('DROP SCHEMA pillion_aside');
+        -- A replaced table cannot be dropped while a view or a foreign key of the developer's refers to it.
+        PERFORM pillion_dev_try('ALTER SCHEMA pillion_aside RENAME TO pillion_replaced_' || aside) WHERE NOT EXISTS (
+            SELECT FROM pillion_dev_provided WHERE nspname = 'pillion_aside' AND to_regclass('public.' || quote_ident(relname)) IS NULL);
     END IF;
 END $$;
-SELECT pillion_dev_settle();
+-- A failure must not prevent the start. The next check repeats and reports it.
+SELECT pillion_dev_try('SELECT pillion_dev_settle()');
+-- Release 0.2.0 recorded the tables that it had set aside as the developer's.
+DELETE FROM pillion_dev_claimed WHERE is_created AND name IN (SELECT name FROM pillion_dev_provided);
 
 -- Replaces the slot that was dropped with the database. A migration may have written events already, which the new slot
 -- would omit, so they are written again. The locks keep a row from being both rewritten and streamed.
