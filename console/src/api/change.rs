@@ -6,6 +6,7 @@ use std::borrow::Cow;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use memchr::memmem;
 use serde::de::{MapAccess, SeqAccess, Visitor};
 use serde::{Deserializer, Serialize};
 use serde_json::value::RawValue;
@@ -14,6 +15,8 @@ use serde_json::value::RawValue;
 const MEMBERS_MAX: usize = 1600;
 const COLUMNS_SHOWN_MAX: usize = 200;
 const COLUMN_BYTES_MAX: usize = 200;
+/// The length of 128 bits in Base64.
+const DECIMAL_BASE64_MAX: usize = 24;
 /// The default placeholder for a TOASTed value that an update did not change.
 const UNCHANGED: &str = "\"__debezium_unavailable_value\"";
 
@@ -74,8 +77,19 @@ impl Change {
         Some(change)
     }
 
-    pub(super) fn has_value(&self, text: &str) -> bool {
-        self.columns.iter().flat_map(|column| column.before.iter().chain(&column.after)).any(|it| it.contains(text))
+    /// Whether `json` is a change with a decimal column whose digits contain `text`.
+    pub(super) fn has_decimal(key: &str, json: &str, text: &str) -> bool {
+        if !text.bytes().all(|byte| byte.is_ascii_digit() || b"-.".contains(&byte)) {
+            return false;
+        }
+        // Parsing takes ten times as long as the search, so some string must first be such a number in Base64.
+        let digits = text.replace(['-', '.'], "");
+        let payload = &json[memmem::find(json.as_bytes(), br#""payload":"#).unwrap_or(0)..];
+        let strings = payload.split('"').filter(|it| it.len() % 4 == 0 && it.len() <= DECIMAL_BASE64_MAX);
+        let mut numbers = strings.filter_map(|it| decimal(&STANDARD.decode(it).ok()?, 0));
+        let has_text = |column: &Column| column.before.iter().chain(&column.after).any(|it| it.contains(text));
+        numbers.any(|number| number.contains(digits.trim_start_matches('0')))
+            && Self::parse(key, json, usize::MAX).is_some_and(|change| change.columns.iter().any(has_text))
     }
 }
 

@@ -161,9 +161,9 @@ impl Preview {
     /// Whether `text` is in the value only as it is shown: in decoded Avro, or in the digits of a decimal column.
     pub(super) fn shows(&self, text: &str) -> bool {
         let avro = self.value.as_ref().and_then(|value| value.avro.as_ref()?.as_ref().ok());
-        let is_number = text.bytes().all(|byte| byte.is_ascii_digit() || b"-.".contains(&byte));
-        avro.is_some_and(|json| json.contains(text))
-            || (is_number && self.change().is_some_and(|change| change.has_value(text)))
+        let [key, value] =
+            [&self.key, &self.value].map(|it| it.as_ref().and_then(Prefix::whole_text).unwrap_or_default());
+        avro.is_some_and(|json| json.contains(text)) || Change::has_decimal(key, value, text)
     }
 
     pub(super) fn is_tombstone(&self) -> bool {

@@ -71,11 +71,11 @@ async fn a_lone_record_outside_the_partition_of_its_hash_is_found() {
     fill(&scene, "librdkafka", keys().map(|key| (librdkafka(&key), key))).await;
     fill(&scene, "table", (0..4_000).map(framed).map(|key| (java(&key, 4), key))).await;
 
-    let found = scene.eventually("/api/timeline?q=2000", |answer| answer.json()["timedOut"] == false).await.json();
+    let found = finished(&scene, "2000").await;
     assert!(count(&found) == 4 && found["completeTopics"] == 4 && found["scanned"] == 12_001, "{found}");
 
     // An id can be in any partition.
-    let found = scene.get("/api/timeline?q=event-2000").await.json();
+    let found = finished(&scene, "event-2000").await;
     assert!(count(&found) == 3 && found["completeTopics"] == 4, "{found}");
     scene.stop().await;
 }
@@ -100,7 +100,7 @@ async fn no_partition_is_skipped_if_a_key_may_be_elsewhere() {
         let records = (0..6_000).map(|number| place(number, number.to_string()));
         fill(&scene, topic, records.chain([(java(&moved, 4), moved.clone())])).await;
     }
-    let found = scene.get(&format!("/api/timeline?q={moved}")).await.json();
+    let found = finished(&scene, &moved).await;
     assert!(count(&found) == 6 && found["completeTopics"] == 3, "{found}");
     scene.stop().await;
 }
@@ -112,6 +112,11 @@ async fn a_binary_integer_is_found_even_if_its_bytes_are_text() {
     scene.produce("orders", "ABCD", b"placed", &[]).await;
     assert_eq!(count(&scene.get(&format!("/api/timeline?q={}", i32::from_be_bytes(*b"ABCD"))).await.json()), 1);
     scene.stop().await;
+}
+
+/// Repeats a search that a busy machine has cut short.
+async fn finished(scene: &Scene, term: &str) -> Value {
+    scene.eventually(&format!("/api/timeline?q={term}"), |answer| answer.json()["timedOut"] == false).await.json()
 }
 
 /// Creates a topic of four partitions, and produces each key to its partition, with the id `event-NUMBER`.
