@@ -15,7 +15,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 pub(super) const RETRY_TIME: Duration = Duration::from_secs(60);
 pub(super) const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Posts a body and returns the JSON of the response. A failed attempt may have been applied, so each gets a new body.
+/// Posts a body and returns the JSON of the response. A failed attempt may have been applied as well, so `body` is
+/// called for each.
 ///
 /// # Errors
 /// When the server cannot be reached, is too slow, or keeps responding with anything but a 2xx status and JSON.
@@ -42,7 +43,8 @@ async fn with_retries(request: &str, send: impl AsyncFn() -> Result<HttpAnswer>)
         if answer.status < 500 || started.elapsed() > RETRY_TIME {
             return json_of(&answer).context(request.to_owned());
         }
-        println!("  {request} returned HTTP {}, and is repeated.", answer.status);
+        let caveat = if request.starts_with("POST") { " The failed attempt may take effect too." } else { "" };
+        println!("  {request} returned HTTP {}, and is repeated.{caveat}", answer.status);
         tokio::time::sleep(RETRY_DELAY).await;
     }
 }

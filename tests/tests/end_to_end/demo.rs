@@ -67,7 +67,7 @@ async fn an_order_that_times_out_in_a_slow_database_is_placed_again() -> Result<
     let demo = Pillion::new("demo --once --fault payment-declined --services-dir").arg(directory.path());
     let shop = program::path("shop")?.display().to_string();
     let shown = demo.envs([("SHOP", &*shop), ("SLOW", slow)]).succeed().await?;
-    assert!(shown.contains(", and is repeated.") && shown.contains("saga ABORTED"), "{shown}");
+    assert!(shown.contains(", and is repeated. The failed attempt may") && shown.contains("saga ABORTED"), "{shown}");
     Ok(())
 }
 
