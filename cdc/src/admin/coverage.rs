@@ -118,6 +118,11 @@ impl Coverage {
         self.seen.as_ref().map_or_else(|| precedes.clone(), |seen| format!("({precedes} and coalesce({seen}, false))"))
     }
 
+    /// The transaction that every covered row precedes.
+    pub(crate) fn horizon(&self) -> i64 {
+        self.horizon
+    }
+
     /// What a slot will cover once it has caught up with the present; see [`caught_up`](Self::caught_up).
     pub(crate) async fn present(control: &Control) -> Result<Coverage, ControlError> {
         let query = "select pg_snapshot_xmin(pg_current_snapshot())::text::int8";

@@ -68,8 +68,8 @@ pub(crate) fn set_mark(
     if !is_continuous || shared.get().is_none_or(|mark| mark.scope != scope) {
         let source = &config.source_options;
         let polls_all = (source.mode, source.snapshot) == (SourceMode::Polling, SnapshotMode::Initial);
-        let has_snapshot = server.slot.is_pending || polls_all && published.snapshot.is_none();
-        shared.set(Some(Mark { since: server.slot.first_transaction, has_snapshot, scope, letters: None }));
+        let covers_all = server.slot.is_pending || polls_all && published.snapshot.is_none();
+        shared.set(Some(Mark { since: server.slot.first_transaction, covers_all, scope, letters: None }));
     }
 }
 

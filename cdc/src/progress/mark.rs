@@ -21,9 +21,9 @@ pub(crate) type LetterPosition = (u64, u64);
 pub(crate) struct Mark {
     /// A transaction id with its epoch.
     pub(crate) since: i64,
-    /// Whether a snapshot publishes the rows of earlier transactions too.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) has_snapshot: bool,
+    /// Whether no table has an earlier row, or a snapshot publishes those too.
+    #[serde(rename = "has_snapshot", default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) covers_all: bool,
     /// A hash of the settings that select the rows.
     pub(crate) scope: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -73,11 +73,18 @@ impl SharedMark {
         }
     }
 
+    /// Notes that no row precedes transaction `since`, unless the mark has restarted meanwhile.
+    pub(crate) fn cover_all(&self, since: i64) {
+        if let Some(mark) = self.0.lock().as_mut().filter(|mark| mark.since == since) {
+            mark.covers_all = true;
+        }
+    }
+
     /// Stops vouching for the rows before transaction `since`, and for `lost_letters` of their letters.
     pub(crate) fn restart(&self, since: i64, lost_letters: u64) {
         let mut mark = self.0.lock();
         let Some(mark) = &mut *mark else { return };
-        (mark.since, mark.has_snapshot) = (since, false);
+        (mark.since, mark.covers_all) = (since, false);
         if let Some(sent) = &mut mark.letters {
             sent.count = sent.count.saturating_sub(lost_letters);
         }

@@ -50,12 +50,19 @@ impl Outbox {
         self.until_keys(run, keys).await
     }
 
-    /// Returns the notes of `outbox prune`.
-    async fn prune(&self, run: &Running) -> Result<String> {
-        let (code, _, notes) =
-            run.cli("outbox prune --older-than 1d --postgres").arg(self.postgres.url()).output().await?;
-        assert_eq!(code, 0, "{notes}");
-        Ok(notes)
+    fn prune(&self, brokers: &str) -> Pillion {
+        Pillion::new("outbox prune --older-than 1d -b").args([brokers, "--postgres", &self.postgres.url()])
+    }
+
+    /// Repeats `outbox prune` until exactly `keys` are left, and returns its last notes. An older open transaction, such
+    /// as an automatic ANALYZE, makes a run keep more.
+    async fn prune_to(&self, brokers: &str, keys: &str) -> Result<String> {
+        wait_for(keys, || async {
+            let (code, _, notes) = self.prune(brokers).output().await?;
+            assert_eq!(code, 0, "{notes}");
+            Ok((self.keys().await? == keys).then_some(notes))
+        })
+        .await
     }
 }
 
@@ -128,14 +135,19 @@ async fn the_command_keeps_the_rows_of_open_letters_and_other_slots() -> Result<
     outbox.insert_old("order", "good").await?;
     outbox.sql.batch_execute("SELECT pg_create_logical_replication_slot('other', 'pgoutput')").await?;
     outbox.insert_old("order", "later").await?;
-    assert!(outbox.prune(&run).await?.contains("slot other has not reached them"));
+    let prune = outbox.prune(run.address());
+    wait_for("the note", || async {
+        let (code, _, notes) = prune.output().await?;
+        assert_eq!(code, 0, "{notes}");
+        Ok(notes.contains("slot other has not reached them").then_some(()))
+    })
+    .await?;
     assert!(outbox.keys().await?.ends_with("later"));
 
     outbox.sql.batch_execute("SELECT pg_drop_replication_slot('other')").await?;
-    outbox.prune(&run).await?;
-    assert_eq!(outbox.keys().await?, "bad");
+    outbox.prune_to(run.address(), "bad").await?;
     run.cli("dead-letter dismiss --all").succeed().await?;
-    assert_eq!((outbox.prune(&run).await?, outbox.keys().await?), Default::default());
+    assert_eq!(outbox.prune_to(run.address(), "").await?, "");
     Ok(())
 }
 
@@ -148,8 +160,7 @@ async fn the_command_keeps_the_rows_of_more_open_letters_than_it_can_list() -> R
         SELECT repeat('é', 500) || n, 'bad name', 'bad', 'T', '2000-01-01' FROM generate_series(1, 600) n";
     outbox.sql.batch_execute(bad).await?;
     outbox.insert_old("order", "good").await?;
-    assert_eq!(outbox.prune(&run).await?, "");
-    assert_eq!(outbox.keys().await?, ["bad"; 600].join(" "));
+    assert_eq!(outbox.prune_to(run.address(), &["bad"; 600].join(" ")).await?, "");
     Ok(())
 }
 
@@ -162,9 +173,8 @@ async fn retention_keeps_the_rows_from_before_the_publication() -> Result<()> {
     outbox.insert_old("order", "good").await?;
     let run = outbox.server(&[RETENTION]).start().await?;
     until_reported(&run, "before public.outbox joined the publication").await?;
-    assert_eq!(outbox.keys().await?, "early");
-    outbox.prune(&run).await?;
-    assert_eq!(outbox.keys().await?, "");
+    outbox.until_keys(&run, "early").await?;
+    outbox.prune_to(run.address(), "").await?;
     Ok(())
 }
 
@@ -183,7 +193,7 @@ async fn retention_keeps_the_rows_that_were_written_without_a_slot() -> Result<(
     outbox.assert_kept(&run, "first", UNPROVEN).await?;
     outbox.sql.batch_execute("ALTER TABLE outbox ADD salt float8 DEFAULT random()").await?;
     outbox.assert_kept(&run, "first", "their table was rewritten").await?;
-    outbox.prune(&run).await?;
+    outbox.prune_to(run.address(), "").await?;
     run.terminate().await?;
 
     recreate_slot("gap").await?;
@@ -232,7 +242,7 @@ async fn retention_keeps_the_rows_of_letters_that_are_gone() -> Result<()> {
         outbox.until_keys(&run, "bad").await?;
         run.cli(removal).succeed().await?;
         outbox.assert_kept(&run, "bad", UNPROVEN).await?;
-        outbox.prune(&run).await?;
+        outbox.prune_to(run.address(), "").await?;
         run.terminate().await?;
     }
     Ok(())
@@ -253,7 +263,7 @@ async fn retention_keeps_the_rows_that_the_publication_or_the_table_list_omitted
     outbox.sql.batch_execute(all).await?;
     let mut run = outbox.server(&[RETENTION]).start().await?;
     outbox.assert_kept(&run, "early", "joined the publication").await?;
-    outbox.prune(&run).await?;
+    outbox.prune_to(run.address(), "").await?;
     run.terminate().await?;
 
     let mut run = outbox.server(&["table.include.list=public.other"]).start().await?;
@@ -263,6 +273,77 @@ async fn retention_keeps_the_rows_that_the_publication_or_the_table_list_omitted
     run.terminate().await?;
     let run = outbox.server(&[RETENTION, "table.include.list=public.other,public.outbox"]).start().await?;
     outbox.assert_kept(&run, "unlisted", UNPROVEN).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_keeps_the_rows_that_a_migration_brings_into_the_outbox() -> Result<()> {
+    let outbox = Outbox::new().await?;
+    let mut run = outbox.server(&[RETENTION]).start().await?;
+    outbox.insert_old("order", "good").await?;
+    outbox.until_keys(&run, "").await?;
+    run.terminate().await?;
+    let insert = |table, key, time| {
+        let columns = "(id, aggregatetype, aggregateid, type, created_at)";
+        format!("INSERT INTO {table} {columns} VALUES (gen_random_uuid(), 'order', '{key}', 'T', '{time}')")
+    };
+    let replace = format!(
+        "CREATE TABLE new (LIKE outbox) PARTITION BY RANGE (created_at); CREATE TABLE rest PARTITION OF new DEFAULT; {};
+        DROP TABLE outbox; ALTER TABLE new RENAME TO outbox; ALTER PUBLICATION pillion_outbox ADD TABLE outbox;
+        ALTER PUBLICATION pillion_outbox SET (publish_via_partition_root)",
+        insert("new", "copied", "2000-01-01")
+    );
+    outbox.sql.batch_execute(&replace).await?;
+    let run = outbox.server(&[RETENTION]).start().await?;
+    outbox.assert_kept(&run, "copied", "joined the publication").await?;
+    outbox.prune_to(run.address(), "").await?;
+
+    let load = format!("CREATE TABLE part (LIKE outbox); {}", insert("part", "loaded", "1999-01-01"));
+    outbox.sql.batch_execute(&load).await?;
+    let attach = "ALTER TABLE outbox ATTACH PARTITION part FOR VALUES FROM ('1999-01-01') TO ('1999-01-02')";
+    outbox.sql.batch_execute(attach).await?;
+    outbox.assert_kept(&run, "loaded", "their partition was attached").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_continues_after_a_rewrite_of_published_rows() -> Result<()> {
+    let outbox = Outbox::new().await?;
+    let run = outbox.server(&[RETENTION]).start().await?;
+    outbox.insert_old("order", "good").await?;
+    outbox.until_keys(&run, "").await?;
+    let young = "INSERT INTO outbox (id, aggregatetype, aggregateid, type, created_at)
+        VALUES (gen_random_uuid(), 'order', 'young', 'T', '3000-01-01')";
+    outbox.sql.batch_execute(young).await?;
+    until_published(&run, "young").await?;
+    outbox.sql.batch_execute("ALTER TABLE outbox ALTER created_at TYPE timestamptz USING '2000-01-01'").await?;
+    outbox.until_keys(&run, "").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_continues_after_the_progress_is_restored_from_memory() -> Result<()> {
+    let outbox = Outbox::new().await?;
+    let mut run = outbox.server(&[]).start().await?;
+    outbox.insert_old("order", "early").await?;
+    until_published(&run, "early").await?;
+    let system: i64 = outbox.sql.query_one("SELECT system_identifier FROM pg_control_system()", &[]).await?.get(0);
+    run.cli("topic delete").arg(format!("__pillion-progress-{system}-pillion")).succeed().await?;
+    outbox.insert_old("order", "later").await?;
+    until_published(&run, "later").await?;
+    run.terminate().await?;
+    let run = outbox.server(&[RETENTION]).start().await?;
+    outbox.until_keys(&run, "").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn retention_keeps_the_rows_of_an_abandoned_snapshot() -> Result<()> {
+    let outbox = Outbox::new().await?;
+    outbox.sql.batch_execute("SELECT pg_drop_replication_slot('pillion')").await?;
+    outbox.insert_old("bad name", "bad").await?;
+    let mut run = outbox.server(&["snapshot=initial"]).spawn()?;
+    wait_for("the failure", || async { Ok(run.log().contains("bad name").then_some(())) }).await?;
+    run.kill().await?;
+    outbox.sql.batch_execute("ALTER TABLE outbox ADD salt float8 DEFAULT random()").await?;
+    let run = outbox.server(&[RETENTION, "snapshot=initial", "adopt.slot=true"]).start().await?;
+    outbox.assert_kept(&run, "bad", UNPROVEN).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -293,16 +374,12 @@ async fn the_command_keeps_the_rows_that_an_unreadable_letter_may_lack() -> Resu
     {
         outbox.insert_old("bad name", "small").await?;
         outbox.insert_old("order", "good").await?;
-        let prune =
-            Pillion::new("outbox prune --older-than 1d -b").args([&address, "--postgres", &outbox.postgres.url()]);
-        let (code, _, notes) = prune.output().await?;
-        assert_eq!((code, &*outbox.keys().await?), (0, "escaped large"), "{notes}");
+        let notes = outbox.prune_to(&address, "escaped large").await?;
         assert!(notes.contains("too large for a dead letter") && notes.contains(note), "{notes}");
     }
     let replay = run.cli("dead-letter replay --all -c aggregatetype=order --postgres").arg(outbox.postgres.url());
     replay.succeed().await?;
-    outbox.prune(&run).await?;
-    assert_eq!(outbox.keys().await?, "");
+    outbox.prune_to(run.address(), "").await?;
     Ok(())
 }
 

@@ -13,7 +13,7 @@ use crate::admin::coverage::{Coverage, precedes};
 use crate::admin::dead_letter::{DeadLetter, letters_source};
 use crate::admin::letters::{LetterError, access, count_sent, each_open};
 use crate::admin::row_time;
-use crate::catalog::{Catalog, OutboxTable};
+use crate::catalog::{Catalog, Member, OutboxTable};
 use crate::config::ConnectorConfig;
 use crate::postgres::quoting::{array, identifier, literal};
 use crate::postgres::{Control, ControlError};
@@ -38,10 +38,16 @@ const PUBLICATION_CHANGE: &str = "select change::text::int8 from pg_publication 
 
 /// The transactions that may have rewritten these tables. A rewrite creates a new TOAST table; without one, any change
 /// to a column counts.
-const REWRITES: &str = "select distinct changed.xmin::text::oid from pg_class c
+const REWRITES: &str = "select distinct c.oid, changed.xmin::text::int8 from pg_class c
     join pg_attribute created on created.attrelid = c.oid and created.attnum = -1
     join pg_attribute changed on changed.attrelid = coalesce(nullif(c.reltoastrelid, 0), c.oid)
     where c.oid = any($1::oid[]) and not changed.xmin = created.xmin";
+
+/// The transactions that attached these partitions, or their parents, after they were created.
+const ATTACHMENTS: &str = "select created.attrelid, i.xmin::text::int8
+    from pg_attribute created, pg_partition_ancestors(created.attrelid) a join pg_inherits i on i.inhrelid = a.relid
+    where created.attrelid = any($1::oid[]) and created.attnum = -1 and age(i.xmin) >= 0
+      and age(i.xmin) < age(created.xmin)";
 
 /// A dead letter holds a row of this size completely, even if the names of its columns take the most room.
 const LETTER_ROW_BYTES: usize = 200 << 10;
@@ -103,49 +109,80 @@ impl<'a> Holds<'a> {
             self.require("false");
             return Ok(());
         };
-        let next = self.control.next_transaction().await?;
-        let changed = self.control.client().query_opt(PUBLICATION_CHANGE, &[&self.config.publication]).await;
-        let changed = changed.and_then(|row| row.map(|row| row.try_get(0)).transpose()).map_err(PruneError::from)?;
-        let hold = |table: &OutboxTable| {
-            let changes = [table.root().published.as_ref()?.added_by, changed].into_iter().flatten();
-            let joined = changes.map(|change| next - (next - change).rem_euclid(1 << 32)).max()?;
-            let leaves = literal(&array(table.leaves().map(|leaf| leaf.oid)));
-            let may_go = format!("not (tableoid = any({leaves}::oid[]) and {})", precedes(joined));
-            let name = table.name();
-            let reason =
-                format!("they were written before {name} joined the publication, or before that changed. {RELEASE}");
-            (joined >= mark.since).then_some((may_go, reason))
-        };
-        for (may_go, reason) in Vec::from_iter(self.catalog.tables.iter().filter_map(hold)) {
-            self.add(&may_go, reason).await?;
+        // A table that joins from here on is left for the next run.
+        self.require(&format!("tableoid = any({}::oid[])", literal(&self.leaves())));
+        let has_joined = self.add_joined_rows(mark).await?;
+        if mark.covers_all && !has_joined {
+            return Ok(());
         }
+        let mut has_earlier = false;
         // Beyond that distance, new rows would seem to precede it.
-        if !mark.has_snapshot && next - mark.since < 1 << 31 {
+        if !mark.covers_all && self.control.next_transaction().await? - mark.since < 1 << 31 {
             let reason = format!(
                 "nothing shows that they were published: they precede the connector's start, a gap in its progress, a \
                  run with on.error=skip, or the loss of a dead letter. {RELEASE}"
             );
             self.add(&format!("not {}", precedes(mark.since)), reason).await?;
+            // An earlier transaction that is still open may add such rows.
+            let oldest = Coverage::present(self.control).await?.horizon();
+            has_earlier = oldest < mark.since || self.has_row(|_| precedes(mark.since)).await?;
         }
         // A poller stops at a rewrite.
-        if !self.rule.is_polled {
-            self.add_rewritten_rows(|id| next - (next - id).rem_euclid(1 << 32) >= mark.since).await?;
+        if self.rule.is_polled {
+            return Ok(());
+        }
+        // A rewrite gives its transaction id to every row, which hides whether they precede the mark.
+        let rewrites = self.changes(REWRITES, mark).await?;
+        if !rewrites.is_empty() {
+            let ids = literal(&array(rewrites.iter().map(|(_, id)| *id as u32)));
+            let reason = format!("their table was rewritten, which hides whether they were published. {RELEASE}");
+            self.add(&format!("xmin::text::int8 <> all({ids}::int8[])"), reason).await?;
+        } else if !has_earlier {
+            self.config.status.mark().cover_all(mark.since);
         }
         Ok(())
     }
 
-    /// Keeps the rows that have the transaction id of a rewrite, which hides whether they precede the mark.
-    async fn add_rewritten_rows(&mut self, is_after_mark: impl Fn(i64) -> bool) -> Result<(), PruneError> {
-        let leaves = array(self.catalog.tables.iter().flat_map(OutboxTable::leaves).map(|leaf| leaf.oid));
-        let rows = self.control.client().query(REWRITES, &[&leaves]).await?;
-        let mut rewrites = rows.iter().map(|row| row.try_get(0)).collect::<Result<Vec<u32>, _>>()?;
-        rewrites.retain(|id| is_after_mark(i64::from(*id)));
-        if rewrites.is_empty() {
-            return Ok(());
+    /// Keeps the rows that a table had when it joined the publication or the outbox. Returns whether any table has joined
+    /// since the mark.
+    async fn add_joined_rows(&mut self, mark: Mark) -> Result<bool, HoldError> {
+        let changed = self.control.client().query_opt(PUBLICATION_CHANGE, &[&self.config.publication]).await;
+        let changed = changed.and_then(|row| row.map(|row| row.try_get(0)).transpose()).map_err(PruneError::from)?;
+        let next = self.control.next_transaction().await?;
+        let joined = |member: &Member| {
+            let changes = [member.published.as_ref()?.added_by, changed].into_iter().flatten();
+            changes.map(|change| with_epoch(change, next)).max().filter(|joined| *joined >= mark.since)
+        };
+        let has_joined = self.catalog.members().any(|member| joined(member).is_some());
+        let hold = |table: &OutboxTable| {
+            let leaves = literal(&array(table.leaves().map(|leaf| leaf.oid)));
+            // A migration may fill a table and add it in one transaction.
+            let earlier = precedes(joined(table.root())? + 1);
+            let name = table.name();
+            let reason =
+                format!("they were written before {name} joined the publication, or before that changed. {RELEASE}");
+            Some((format!("not (tableoid = any({leaves}::oid[]) and {earlier})"), reason))
+        };
+        for (may_go, reason) in Vec::from_iter(self.catalog.tables.iter().filter_map(hold)) {
+            self.add(&may_go, reason).await?;
         }
-        let may_go = format!("xmin::text::int8 <> all({}::int8[])", literal(&array(rewrites)));
-        let reason = format!("their table was rewritten, which hides whether they were published. {RELEASE}");
-        self.add(&may_go, reason).await
+        let hold = |(leaf, id)| format!("not (tableoid = {leaf} and {})", precedes(id));
+        let attached = Vec::from_iter(self.changes(ATTACHMENTS, mark).await?.into_iter().map(hold));
+        if !attached.is_empty() {
+            let reason = format!("they were written before their partition was attached. {RELEASE}");
+            self.add(&attached.join(" and "), reason).await?;
+        }
+        Ok(has_joined || !attached.is_empty())
+    }
+
+    /// The tables and transactions since the mark that `query` finds among the tables that hold rows.
+    async fn changes(&self, query: &str, mark: Mark) -> Result<Vec<(u32, i64)>, PruneError> {
+        let rows = self.control.client().query(query, &[&self.leaves()]).await?;
+        let next = self.control.next_transaction().await?;
+        let change = |row: &tokio_postgres::Row| Ok((row.try_get(0)?, with_epoch(row.try_get(1)?, next)));
+        let mut changes = rows.iter().map(change).collect::<Result<Vec<_>, PruneError>>()?;
+        changes.retain(|(_, id)| *id >= mark.since);
+        Ok(changes)
     }
 
     /// The mark, which restarts if dead letters are gone. `None` if nothing can be said at this moment.
@@ -269,23 +306,35 @@ impl<'a> Holds<'a> {
         Ok(())
     }
 
+    fn leaves(&self) -> String {
+        array(self.catalog.tables.iter().flat_map(OutboxTable::leaves).map(|leaf| leaf.oid))
+    }
+
     fn require(&mut self, may_go: &str) {
         self.rule.only += &format!(" and {may_go}");
     }
 
     async fn keeps_old_rows(&self, may_go: &str) -> Result<bool, PruneError> {
-        let (client, cutoff) = (self.control.client(), literal(&self.rule.cutoff));
+        let (cutoff, covered) = (literal(&self.rule.cutoff), self.rule.coverage.condition());
+        self.has_row(|time| format!("{time} < {cutoff}::timestamptz and {covered} and not ({may_go})")).await
+    }
+
+    /// Whether any row meets the SQL condition, which is given the expression for a row's time.
+    async fn has_row(&self, condition: impl Fn(&str) -> String) -> Result<bool, PruneError> {
+        let client = self.control.client();
         for table in &self.catalog.tables {
             let time = row_time::of_table(client, table.name(), &self.config.router).await??.expression;
-            let query = format!(
-                "select exists (select from {} {ROW} where {time} < {cutoff}::timestamptz and {} and not ({may_go}))",
-                table.name().quoted(),
-                self.rule.coverage.condition()
-            );
+            let query =
+                format!("select exists (select from {} {ROW} where {})", table.name().quoted(), condition(&time));
             if in_transaction(client, client.query_one(&query, &[])).await?.try_get(0)? {
                 return Ok(true);
             }
         }
         Ok(false)
     }
+}
+
+/// The latest transaction up to `next` that has this 32-bit id.
+fn with_epoch(id: i64, next: i64) -> i64 {
+    next - (next - id).rem_euclid(1 << 32)
 }

@@ -76,7 +76,8 @@ impl Transactions {
         if let Some((value, commit_time)) = cluster.last_commit.certain(&topic).filter(|_| stored.is_none())
             && topics.has_survivor(&topic).await?
         {
-            let headers = with_commit_time(topics.progress_headers(), commit_time);
+            let mut headers = with_commit_time(topics.progress_headers(), commit_time);
+            headers.extend(cluster.config.status.mark().header());
             let record = progress_record(topic.as_str().into(), &key, value, headers);
             commit_alone(&producer, vec![record]).await?;
             tracing::warn!(topic, "the progress record was deleted; restored it from memory");

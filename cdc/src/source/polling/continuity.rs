@@ -219,7 +219,11 @@ impl Poller {
             Some(doubt) if !self.options.choices.adopt_slot => Err(refused(format!(
                 "{doubt}, so the interrupted snapshot cannot find its remaining rows. Start once with --adopt-slot (adopt.slot=true) to continue without them, then publish them with `pillion outbox audit --repair --since TIME`"
             ))),
-            _ => Ok(()),
+            Some(_) => {
+                self.options.mark.restart(look.next.cast_signed(), 0);
+                Ok(())
+            }
+            None => Ok(()),
         }
     }
 
