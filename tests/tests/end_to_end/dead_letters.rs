@@ -283,6 +283,10 @@ async fn a_user_without_access_to_the_states_replays_each_letter_once() -> Resul
     wait_for("the letters", || async { Ok((list.succeed().await?.lines().count() == 3).then_some(())) }).await?;
     run.cli("acl grant ANONYMOUS --operation read --topic").arg(LETTERS).succeed().await?;
     run.cli("dead-letter replay 0:0 -c aggregatetype=t --postgres").arg(postgres.url()).succeed().await?;
+    assert!(
+        sql.query("SELECT FROM pg_largeobject_metadata", &[]).await?.is_empty(),
+        "a recorded replay needs no receipt"
+    );
     run.terminate().await?;
 
     let mut broker = Pillion::server("broker").data(&data).set(acls).start().await?;
@@ -294,11 +298,12 @@ async fn a_user_without_access_to_the_states_replays_each_letter_once() -> Resul
         anyhow::Ok(Value::from_iter(results.as_array().into_iter().flatten().map(|result| result["done"].clone())))
     };
     let already = "already replayed";
-    assert_eq!(done(replay.clone().args(["0:0", "0:1"])).await?, json!([already, "replaced"]));
+    assert_eq!(done(replay.clone().arg("0:1")).await?, json!(["replaced"]));
+    assert_eq!(done(replay.clone().arg("0:1")).await?, json!([already]));
     // Neither pruning nor a concurrent replay lets a letter through again.
     sql.batch_execute("DELETE FROM outbox; ALTER TABLE outbox DROP CONSTRAINT outbox_pkey").await?;
-    let all = replay.clone().arg("--all");
-    tokio::try_join!(all.succeed(), all.succeed(), all.succeed())?;
+    let both = replay.clone().args(["0:1", "0:2"]);
+    tokio::try_join!(both.succeed(), both.succeed(), both.succeed())?;
     assert_eq!(sql.query("SELECT FROM outbox", &[]).await?.len(), 1);
     assert_eq!(done(replay.args(["0:1", "--force"])).await?, json!(["wrote"]));
     broker.terminate().await?;

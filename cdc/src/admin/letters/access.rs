@@ -3,9 +3,9 @@
 //! A missing topic looks like one that the user may not describe. So Alter on the dead-letter topic, which only
 //! `acl grant --dead-letters` and unrestricted access include, stands for the permission to use its state topic.
 
-use pillion_client::AclOperation::{self, Alter, AlterConfigs, Delete};
+use pillion_client::AclOperation::{self, Alter};
+use pillion_client::Client;
 use pillion_client::internal::topic_operations;
-use pillion_client::{AclFilter, Client, ErrorCode};
 
 use super::{LetterError, state_topic};
 
@@ -17,17 +17,6 @@ pub(in crate::admin) async fn permits(
 ) -> Result<Option<bool>, LetterError> {
     let allowed = topic_operations(&client.admin(), topic).await?;
     Ok(allowed.map(|allowed| needed.iter().all(|operation| allowed & (1 << *operation as i32) != 0)))
-}
-
-/// Whether the cluster may restrict any user. Only a user who seems unrestricted on `topic` asks for the ACLs.
-pub(super) async fn has_acls(client: &Client, topic: &str) -> Result<bool, LetterError> {
-    if permits(client, topic, &[Delete, AlterConfigs]).await? == Some(false) {
-        return Ok(true);
-    }
-    Ok(match client.admin().describe_acls(&AclFilter::default()).await {
-        Ok(acls) => !acls.is_empty(),
-        Err(error) => error.error_code() != Some(ErrorCode::SecurityDisabled),
-    })
 }
 
 /// Whether a topic exists, and the user may describe it.

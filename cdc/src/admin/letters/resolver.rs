@@ -4,8 +4,8 @@
 //! can commit only while its view of them is current. A share group's record is in the same Kafka transaction as its
 //! state. A row's PostgreSQL transaction commits only after its id is stored, so a later resolver can check its outcome.
 //!
-//! A user who may not write the states can still replay a row, which needs only the database. Its letter stays open. So
-//! on a cluster with ACLs, the row's transaction also writes a receipt to the database, which every later replay checks.
+//! A user who may not write the states can still replay a row, which needs only the database. Its letter stays open, so
+//! the row's transaction writes a receipt to the database instead, which every later replay checks.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -66,8 +66,6 @@ pub struct Resolver<'a> {
     copies: HashMap<LetterId, Vec<LetterId>>,
     /// The letter whose earlier replays are ignored.
     forced: Option<LetterId>,
-    /// Whether some user may be unable to read or write the states.
-    has_acls: bool,
     memory_bytes: usize,
     mode: Mode,
     redelivery: Redelivery<'a>,
@@ -91,7 +89,6 @@ impl<'a> Resolver<'a> {
             Err(LetterError::Forbidden(_)) => resolver.mode = Mode::Unrecorded,
             fencing => {
                 resolver.mode = Mode::Recording(Box::new((fencing?, client.producer(ProducerConfig::default()))));
-                resolver.has_acls = access::has_acls(client, topic).await?;
                 resolver.clean_up().await?;
             }
         }
@@ -107,7 +104,6 @@ impl<'a> Resolver<'a> {
             entries: HashMap::new(),
             copies: HashMap::new(),
             forced: None,
-            has_acls: true,
             memory_bytes,
             mode: Mode::DryRun,
             redelivery,
@@ -116,7 +112,8 @@ impl<'a> Resolver<'a> {
 
     /// A warning for a user whose replays are not recorded.
     pub fn warning(&self) -> Option<String> {
-        let warning = "a replayed letter stays open, because";
+        let warning =
+            "a replayed letter stays open, and one that another user has replayed would be published again, because";
         matches!(self.mode, Mode::Unrecorded).then(|| format!("{warning} {}", LetterError::denied(self.topic)))
     }
 
@@ -223,7 +220,7 @@ impl<'a> Resolver<'a> {
             return self.mark_replayed(id).await.map(|()| Outcome::AlreadyReplayed);
         }
         let (is_replaced, attempt) = writer.write().await?;
-        if self.has_acls && !writer.add_receipt(&receipt).await? && !is_forced {
+        if matches!(self.mode, Mode::Unrecorded) && !writer.add_receipt(&receipt).await? && !is_forced {
             return self.mark_replayed(id).await.map(|()| Outcome::AlreadyReplayed);
         }
         self.commit(vec![(id, Some(Entry::new(state, Some(attempt))))], None).await?;
