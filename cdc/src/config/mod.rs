@@ -272,6 +272,9 @@ impl ConnectorConfig {
         let is_pruned = self.kafka.outbox_retention.is_some() && !self.capture.is_enabled();
         let reason = "outbox.retention.ms would delete the skipped rows; use dead-letter";
         require(!is_pruned || self.on_error != OnError::Skip, "on.error", &"skip", reason);
+        let reason =
+            "outbox.retention.ms needs the stored progress of exactly-once; schedule `pillion outbox prune` instead";
+        require(!is_pruned || self.delivery == Delivery::ExactlyOnce, "delivery", &"at-least-once", reason);
         if let Some(start) = self.slot_start_lsn {
             // Without a progress record nothing would say that it was needed once only.
             let is_exact = self.delivery == Delivery::ExactlyOnce;

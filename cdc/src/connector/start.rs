@@ -52,15 +52,11 @@ pub(crate) fn set_mark(
     published: &Progress,
 ) {
     let shared = config.status.mark();
-    if config.on_error == OnError::Skip || config.capture.is_enabled() {
+    if config.on_error == OnError::Skip || config.delivery == Delivery::AtLeastOnce || config.capture.is_enabled() {
         return shared.set(None);
     }
-    let is_continuous = match config.delivery {
-        // Nothing is stored, so only this process's earlier sessions count.
-        Delivery::AtLeastOnce => server.slot.confirmed <= published.end_lsn,
-        // Without these settings, a gap fails the start.
-        Delivery::ExactlyOnce => !(config.adopt_slot || config.accept_timeline) || stored == Some(published),
-    };
+    // Without these settings, a gap fails the start.
+    let is_continuous = !(config.adopt_slot || config.accept_timeline) || stored == Some(published);
     let mut tables = Vec::from_iter(config.tables.iter().map(ToString::to_string));
     tables.sort_unstable();
     let digest = Md5::digest([config.publication.clone(), tables.join("\0")].join("\0"));

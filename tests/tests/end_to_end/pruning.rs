@@ -85,6 +85,8 @@ async fn retention_deletes_nothing_while_a_failed_row_could_look_published() -> 
     let outbox = Outbox::new().await?;
     let refusal = outbox.server(&[RETENTION, "on.error=skip"]).fail().await?;
     assert!(refusal.contains("would delete the skipped rows"), "{refusal}");
+    let refusal = outbox.server(&[RETENTION, "delivery=at-least-once"]).fail().await?;
+    assert!(refusal.contains("schedule `pillion outbox prune`"), "{refusal}");
 
     outbox.insert_old("bad name", "bad").await?;
     outbox.insert_old("order", "good").await?;
@@ -347,15 +349,12 @@ async fn retention_keeps_the_rows_of_an_abandoned_snapshot() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn retention_keeps_the_rows_before_a_poller_or_an_at_least_once_run() -> Result<()> {
-    for settings in [["source.mode=polling", "adopt.slot=true"], ["delivery=at-least-once", "on.error=stop"]] {
-        let outbox = Outbox::new().await?;
-        outbox.sql.batch_execute("SELECT pg_drop_replication_slot('pillion')").await?;
-        outbox.insert_old("order", "early").await?;
-        let run = outbox.server(&[&[RETENTION][..], &settings].concat()).arg("--auto-init").start().await?;
-        outbox.assert_kept(&run, "early", UNPROVEN).await?;
-    }
-    Ok(())
+async fn retention_keeps_the_rows_before_a_poller() -> Result<()> {
+    let outbox = Outbox::new().await?;
+    outbox.sql.batch_execute("SELECT pg_drop_replication_slot('pillion')").await?;
+    outbox.insert_old("order", "early").await?;
+    let run = outbox.server(&[RETENTION, "source.mode=polling", "adopt.slot=true"]).arg("--auto-init").start().await?;
+    outbox.assert_kept(&run, "early", UNPROVEN).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
