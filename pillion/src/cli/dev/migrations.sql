@@ -218,7 +218,7 @@ BEGIN
 END $$;
 -- A failure must not prevent the start. The next check repeats and reports it.
 SELECT pillion_dev_try('SELECT pillion_dev_settle()');
--- Release 0.2.0 recorded the tables that it had set aside as the developer's.
+-- Earlier builds recorded the tables that they had set aside as the developer's.
 DELETE FROM pillion_dev_claimed WHERE is_created AND name IN (SELECT name FROM pillion_dev_provided);
 
 -- Replaces the slot that was dropped with the database. A migration may have written events already, which the new slot
